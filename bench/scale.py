@@ -24,6 +24,7 @@ PATIENCE = 180
 WARM_UP = 5
 # 48 KiB in flight for each leader. Less leaves its link idle, and much more delays heartbeats.
 PIPELINE = "bench pipeline --producers 3 --consumers 1 --window 16 --size 1KiB"
+KEYS_PER_PARTITION = 1000
 BUSY_PERCENT = 85
 # An invalid run is repeated, until there have been this many attempts for each wanted run.
 ATTEMPTS = 3
@@ -191,7 +192,7 @@ def say(text: str) -> None:
 
 
 def record(options: argparse.Namespace, result: dict[str, Any]) -> None:
-    line = json.dumps(result)
+    line = json.dumps({"measurement": options.measurement, **result})
     say(line)
     with Path(f"{options.results}.jsonl").open("a") as results:
         print(line, file=results)
@@ -217,15 +218,44 @@ class Run:
         return self.verified and not self.shards_with_elections and is_limited_by_links
 
 
-def run_pipelines(options: argparse.Namespace, size: int) -> Run:
-    """A new cluster in which each node leads one data shard, with one pipeline for each shard."""
+def pipelines(cluster: Cluster, size: int) -> list[str]:
+    """One namespace and one pipeline for each node."""
+    return [f"{PIPELINE} --namespace {space}" for space in cluster.create_namespaces(size)]
+
+
+def partitioned(cluster: Cluster, size: int) -> str:
+    """Options for one queue that is ordered by key, with one partition for each node."""
+    cluster.run(f"namespace create wide --partitions {size}")
+    if len(cluster.data_shards()) != size:
+        raise RunError("partitions share a shard")
+    return f"--namespace wide --partitions {size} --keys {KEYS_PER_PARTITION * size} --size 1KiB"
+
+
+def one_queue(cluster: Cluster, size: int) -> list[str]:
+    """The window applies to each partition, so each leader has as much in flight as in `pipelines`."""
+    shape = f"--producers 3 --window 16 --consumers {size}"
+    return [f"bench pipeline {shape} {partitioned(cluster, size)}"]
+
+
+def transactions(cluster: Cluster, size: int) -> list[str]:
+    """Each leader's 48 KiB in flight are half publishes, and half transactions that keep their key."""
+    shape = f"--producers 3 --window 8 --consumers {3 * size} --depth 8"
+    return [f"bench transact {shape} {partitioned(cluster, size)}"]
+
+
+# Each creates one data shard for each node, and returns the commands that load them.
+LOADS = {"rate": pipelines, "queue": one_queue, "transact": transactions}
+
+
+def run_load(options: argparse.Namespace, size: int) -> Run:
+    """A new cluster in which each node leads one data shard."""
     with new_cluster(options) as cluster:
         cluster.grow(size)
-        spaces = cluster.create_namespaces(size)
+        commands = LOADS[options.measurement](cluster, size)
         cluster.balance()
         before = cluster.terms()
-        pipeline = f"{PIPELINE} --warmup {WARM_UP}s --seconds {options.seconds} --output json"
-        loads = [cluster.start(f"{pipeline} --namespace {space}") for space in spaces]
+        timing = f"--warmup {WARM_UP}s --seconds {options.seconds} --output json"
+        loads = [cluster.start(f"{command} {timing}") for command in commands]
         try:
             time.sleep(WARM_UP)
             start, first = time.monotonic(), cluster.sent_bytes()
@@ -259,7 +289,7 @@ def rate(options: argparse.Namespace) -> None:
     # The sizes take turns, so that other load on the machine affects all of them.
     for size in options.sizes * options.runs * ATTEMPTS:
         if len(valid(size)) < options.runs:
-            run = run_pipelines(options, size)
+            run = run_load(options, size)
             runs[size].append(run)
             record(options, {**asdict(run), "mbit": options.mbit, "valid": run.is_valid()})
             if not run.verified:
@@ -283,7 +313,9 @@ def rate(options: argparse.Namespace) -> None:
                 f"{len(rates)} of {len(runs[size])}",
             ]
         )
-    print_table(["nodes", "messages/s", "ratio", "of linear", "outbound link use, %", "valid runs"], rows)
+    unit = {"rate": "messages/s", "queue": "messages/s in one queue", "transact": "transactions/s"}
+    columns = ["nodes", unit[options.measurement], "ratio", "of linear", "outbound link use, %", "valid runs"]
+    print_table(columns, rows)
 
 
 def storage(options: argparse.Namespace) -> None:
@@ -312,7 +344,7 @@ def storage(options: argparse.Namespace) -> None:
 
 
 def main() -> None:
-    measurements = {"rate": rate, "storage": storage}
+    measurements = {**dict.fromkeys(LOADS, rate), "storage": storage}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("measurement", choices=measurements)
     for name in ("quorate", "network", "results"):

@@ -4,19 +4,24 @@
 set -euo pipefail
 
 bench=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-runs=3 seconds=20 mbit=4 backlog=384 only='rate storage'
+runs=3 seconds=20 mbit=4 backlog=384 only='rate queue transact storage'
 sizes=(3 6 9)
 # Node N is at $network.N. The load generators are on the bridge, without a cap.
 network=10.79.0
 
-usage() { echo "usage: bench/scale.sh [--runs 3] [--seconds 20] [--mbit 4] [--backlog 384] [--only rate|storage]"; }
+usage() {
+    echo "usage: bench/scale.sh [--runs 3] [--seconds 20] [--mbit 4] [--backlog 384] [--nodes 3,6,9]"
+    echo "                      [--only rate|queue|transact|storage]"
+}
 
 read_arguments() {
     while (($#)); do
         if [[ $1 =~ ^--(runs|seconds|mbit|backlog)$ && ${2:-} =~ ^[1-9][0-9]*$ ]]; then
             declare -g "${1#--}=$2"
-        elif [[ $1 == --only && ${2:-} =~ ^(rate|storage)$ ]]; then
+        elif [[ $1 == --only && ${2:-} =~ ^(rate|queue|transact|storage)$ ]]; then
             only=$2
+        elif [[ $1 == --nodes && ${2:-} =~ ^[3-9](,[3-9])*$ ]]; then
+            mapfile -t sizes < <(tr , '\n' <<<"$2" | sort -nu)
         elif [[ $1 == -h || $1 == --help ]]; then
             usage
             exit 0
@@ -73,10 +78,13 @@ results=$bench/results/scale-$(date +%Y%m%d-%H%M%S)
 create_hosts
 
 status=0
-if [[ $only == *rate* ]]; then
-    caps add
-    measure rate --runs "$runs" --seconds "$seconds" --mbit "$mbit" || status=1
-    caps delete
-fi
-if [[ $only == *storage* ]]; then measure storage --backlog "$backlog" || status=1; fi
+for measurement in $only; do
+    if [[ $measurement == storage ]]; then
+        measure storage --backlog "$backlog" || status=1
+    else
+        caps add
+        measure "$measurement" --runs "$runs" --seconds "$seconds" --mbit "$mbit" || status=1
+        caps delete
+    fi
+done
 exit $status

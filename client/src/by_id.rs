@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
 use quorate_proto::v1;
 use serde::Serialize;
 
 use crate::client::Client;
 use crate::consumer::Delivery;
+use crate::core::Core;
 use crate::error::{Error, Reason};
 use crate::message_status::{MessageStatus, read};
+use crate::partitioned::found_in_any;
 use crate::queue::Queue;
 use crate::transaction::Transaction;
 
@@ -49,9 +52,18 @@ impl<T, C> Queue<T, C> {
     /// # Errors
     /// Same as [`Transaction::commit`].
     pub async fn cancel(&self, id: &str) -> Result<bool, Error> {
-        match Transaction::new(self.core().clone()).cancel_unfinished(self.name(), id).commit().await {
+        let cancel = |core: Core| {
+            let transaction = Transaction::new(core).cancel_unfinished(self.name(), id);
+            Box::pin(async move { transaction.commit().await.map(drop) })
+        };
+        let mut result = cancel(self.core().clone()).await;
+        if let Some(partitions) = result.as_ref().err().and_then(Error::partitions) {
+            let all = (0..partitions).map(|partition| cancel(self.core().partition(partition)));
+            result = found_in_any(join_all(all).await);
+        }
+        match result {
             Err(error) if error.reason() == Some(&Reason::UnknownMessage) => Ok(false),
-            done => done.map(|_| true),
+            done => done.map(|()| true),
         }
     }
 }
@@ -71,6 +83,7 @@ impl Client {
         let (place, report) = (delivery.place(), crate::json::encode(progress).map_err(Error::Encode)?);
         let Some(renewal) = delivery.renewal() else { return Ok(()) };
         let mut transaction = self.transaction();
+        transaction.leases.add(delivery);
         let range = v1::SettleRange {
             first_position: delivery.position,
             count: 1,

@@ -9,6 +9,7 @@ use http::uri::PathAndQuery;
 use prost::Message;
 use quorate_proto::unary::{Encoded, Unary};
 use quorate_proto::v1;
+use quorate_terms::partitions::{bind, split};
 use tokio::time::Instant;
 use tonic::client::Grpc;
 use tonic::{Request, Status};
@@ -41,6 +42,26 @@ impl Caller {
             namespace,
             timeout: self.timeout,
         }
+    }
+
+    /// The namespace without any partition; empty means `default`.
+    pub(crate) fn base(&self) -> &str {
+        self.namespace.split_once('@').map_or(&self.namespace, |(name, _)| name)
+    }
+
+    /// The partition that its calls name, if any.
+    pub(crate) fn bound(&self) -> Option<u32> {
+        split(&self.namespace).1
+    }
+
+    /// A caller for one partition of the namespace.
+    pub(crate) fn partition(&self, partition: u32) -> Self {
+        self.in_namespace(&bind(self.base(), partition))
+    }
+
+    /// A caller for the namespace as a whole.
+    pub(crate) fn unbound(&self) -> Self {
+        self.in_namespace(self.base())
     }
 
     /// A caller for a shard as a whole. Shard 0 has the users, namespaces and members.

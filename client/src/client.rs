@@ -129,7 +129,44 @@ impl Client {
     pub fn in_namespace(&self, namespace: impl Into<String>) -> Self {
         let calls = self.core.calls.in_namespace(&namespace.into());
         // Transactions have a session, and that is of a namespace.
-        Self { core: Core { calls, session: Arc::default(), tracer: Arc::clone(&self.core.tracer) } }
+        Self { core: Core::new(calls, Arc::clone(&self.core.tracer)) }
+    }
+
+    /// Returns a client that is bound to one partition of the namespace. It consumes, reads and counts only
+    /// there, takes that partition's positions, and uses its KV store. What it publishes still goes where
+    /// its key, its id or [`Message::partition`](crate::Message::partition) says. Cheap.
+    ///
+    /// ```no_run
+    /// # use quorate_client::{Client, Error, Peek};
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// for partition in 0..client.queues().partitions("orders").await? {
+    ///     let page = client.partition(partition).queues().peek("orders", &Peek::default()).await?;
+    ///     println!("partition {partition}: {:?}", page.messages.first());
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn partition(&self, partition: u32) -> Self {
+        Self { core: self.core.partition(partition) }
+    }
+
+    /// The partition that this client is bound to, if any.
+    pub fn bound_partition(&self) -> Option<u32> {
+        self.core.calls.bound()
+    }
+
+    /// Returns a client for the whole namespace.
+    #[must_use]
+    pub fn unbound(&self) -> Self {
+        Self { core: self.core.unbound() }
+    }
+
+    /// Returns a client that is bound to the partition of a delivery, or this one if its queue has none. See
+    /// [`Job::local`].
+    #[must_use]
+    pub fn local_to<T>(&self, delivery: &Delivery<T>) -> Self {
+        delivery.partition().map_or_else(|| self.clone(), |partition| self.partition(partition))
     }
 
     /// Manages namespaces and their quotas.
@@ -158,12 +195,13 @@ impl Client {
         Subscriptions::new(self.core.calls.clone(), queue.into())
     }
 
-    /// The namespace of this client's requests.
+    /// The namespace of this client's requests, without any partition.
     pub fn namespace(&self) -> String {
-        Some(self.core.calls.namespace()).filter(|name| !name.is_empty()).unwrap_or_else(|| "default".into())
+        Some(self.core.calls.base()).filter(|name| !name.is_empty()).unwrap_or("default").into()
     }
 
-    /// Reads the namespace's key-value store.
+    /// Reads the namespace's key-value store. Each partition has its own; an unbound client uses that of
+    /// partition 0.
     pub fn kv(&self) -> Kv {
         Kv::new(self.core.calls.clone())
     }
@@ -217,6 +255,24 @@ impl<T> Job<T> {
     /// Returns the worker's client.
     pub fn client(&self) -> Client {
         Client { core: self.core().clone() }
+    }
+
+    /// Returns a client that is bound to this message's partition, or the worker's client if the queue has no
+    /// partitions. Use it for KV keys that belong to the message's key. A transaction of [`Job::client`]
+    /// cannot write keys beside a partitioned message, because a shared key would become one per partition.
+    ///
+    /// ```no_run
+    /// # use quorate_client::{Error, Job, Transaction};
+    /// async fn deposit(job: Job<u64>) -> Result<Transaction, Error> {
+    ///     let (local, key) = (job.local(), format!("balance/{}", String::from_utf8_lossy(&job.meta.key)));
+    ///     let seen = local.kv().get(&key).await?;
+    ///     let balance: u64 = seen.as_ref().map_or(Ok(0), |entry| entry.json())?;
+    ///     let unchanged = local.transaction().require_unchanged(&key, seen.as_ref());
+    ///     Ok(unchanged.put_json(&key, &(balance + job.value)))
+    /// }
+    /// ```
+    pub fn local(&self) -> Client {
+        self.client().local_to(self)
     }
 
     /// Creates a job for unit-testing a handler; assert on the handler's return value. If the handler calls
@@ -378,6 +434,6 @@ impl ClientBuilder {
         let namespace: Arc<str> = self.namespace.into();
         let router = Arc::new(Router::new(first, Target::Namespace(namespace.clone())));
         let calls = Caller { router, namespace, timeout: self.timeout };
-        Ok(Client { core: Core { calls, session: Arc::default(), tracer: self.tracer } })
+        Ok(Client { core: Core::new(calls, self.tracer) })
     }
 }

@@ -5,7 +5,7 @@
 
 use std::future::Future;
 use std::ops::Range;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
@@ -13,12 +13,13 @@ use quorate_simpoint::{Bug, planted};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use crate::calls::Caller;
 use crate::core::Core;
 use crate::error::Error;
 use crate::kv::{Kv, KvEntry};
 use crate::message::Meta;
 use crate::queues::Queues;
-use crate::reader::StoredMessage;
+use crate::reader::{Log, StoredMessage};
 use crate::select::Start;
 use crate::transaction::Transaction;
 
@@ -44,6 +45,10 @@ type Test = Box<dyn FnMut(&StoredMessage) -> bool + Send>;
 /// Progress is checkpointed in the KV key `copy/FROM/TO`, or [`Copying::progress_key`]. The next run, in any
 /// process, resumes after the last copied message, however the previous run ended. Delete the key to copy
 /// everything again. Copying also restarts if the target queue was deleted and recreated.
+///
+/// A partitioned source is copied partition by partition, or only in the partition of a bound client. The
+/// key is always in partition 0, and has the position of each. [`Copying::take_while`] and
+/// [`Copying::missed`] then apply to each partition, and the positions in [`Copied`] are sums.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -96,12 +101,27 @@ pub struct Copied {
 }
 
 /// What the KV has of a copy.
-#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 struct Progress {
     /// The last message that was copied.
     position: u64,
     /// When the other queue was created, in milliseconds since 1970: one that was made anew has no copies.
     queue_created_at_ms: u64,
+    /// The same as `position` for the partitions from 1 on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    partitions: Vec<u64>,
+}
+
+impl Progress {
+    fn of(&mut self, partition: u32) -> &mut u64 {
+        let Some(index) = (partition as usize).checked_sub(1) else { return &mut self.position };
+        self.partitions.resize(self.partitions.len().max(index + 1), 0);
+        &mut self.partitions[index]
+    }
+
+    fn sum(&self) -> u64 {
+        self.partitions.iter().fold(self.position, |sum, position| sum.saturating_add(*position))
+    }
 }
 
 impl Copying {
@@ -196,7 +216,27 @@ impl Copying {
         }
         (self.copied, self.missed) = Default::default();
         let mut run = Run::open(self).await?;
-        let (mut stop, mut reader) = (pin!(stop), run.reader(self));
+        let (mut stop, calls) = (pin!(stop), self.core.calls.clone());
+        let partitions = match self.copy(&mut run, calls.clone(), stop.as_mut()).await {
+            Err(error) => error.partitions().ok_or(error)?,
+            done => return done,
+        };
+        for partition in 0..partitions {
+            if !Box::pin(self.copy(&mut run, calls.partition(partition), stop.as_mut())).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Copies an unpartitioned queue, or one partition.
+    async fn copy(
+        &mut self,
+        run: &mut Run,
+        source: Caller,
+        mut stop: Pin<&mut impl Future>,
+    ) -> Result<bool, Error> {
+        let mut reader = run.reader(self, source);
         loop {
             // A transaction is not interrupted: what became of it would not be known.
             let next = tokio::select! {
@@ -224,7 +264,11 @@ impl Copying {
 
 /// One run.
 struct Run {
+    /// Unbound, since the progress is in partition 0.
+    core: Core,
     progress: Progress,
+    /// The partition that is being copied.
+    partition: u32,
     /// Of the key with the progress.
     version: u64,
     /// Whether the other queue has them.
@@ -238,18 +282,21 @@ struct Run {
 
 impl Run {
     async fn open(copying: &mut Copying) -> Result<Self, Error> {
-        let calls = &copying.core.calls;
-        let target = Queues::new(calls.clone()).show(&copying.to).await?;
-        let seen = Kv::new(calls.clone()).get(&copying.progress_key).await?;
+        let core = copying.core.unbound();
+        let target = Queues::new(core.calls.clone()).definition(&copying.to).await?.queue;
+        let seen = Kv::new(core.calls.clone()).get(&copying.progress_key).await?;
         let before = seen.as_ref().map(KvEntry::json::<Progress>).transpose()?;
         let before = before.filter(|before| before.queue_created_at_ms == target.created_at_ms);
-        let position = before.map_or(0, |before| before.position);
+        let progress = Progress { queue_created_at_ms: target.created_at_ms, ..before.unwrap_or_default() };
+        let position = progress.sum();
         copying.copied = Copied { position, position_before: position, ..Copied::default() };
         let batch_messages_max = copying.rate.map_or(BATCH_MESSAGES, |rate| {
             usize::try_from(rate / BATCHES_A_SECOND).unwrap_or(BATCH_MESSAGES).clamp(1, BATCH_MESSAGES)
         });
         Ok(Self {
-            progress: Progress { position, queue_created_at_ms: target.created_at_ms },
+            core,
+            progress,
+            partition: 0,
             version: seen.map_or(0, |seen| seen.version),
             has_priorities: target.settings.priorities,
             batch: Vec::new(),
@@ -260,12 +307,13 @@ impl Run {
     }
 
     /// What is not copied yet, up to the end of now.
-    fn reader(&self, copying: &Copying) -> crate::reader::Reader {
-        let start = match self.progress.position {
+    fn reader(&mut self, copying: &Copying, source: Caller) -> Log {
+        (self.partition, self.batch, self.batch_bytes) = (source.bound().unwrap_or(0), Vec::new(), 0);
+        let start = match *self.progress.of(self.partition) {
             0 => copying.since.map_or(Start::Earliest, Start::Time),
             position => Start::Position(position + 1),
         };
-        Queues::new(copying.core.calls.clone()).read(&copying.from, start, 0, false)
+        Log::new(source, &copying.from, start, 0, false)
     }
 
     async fn add(&mut self, copying: &mut Copying, stored: StoredMessage) -> Result<(), Error> {
@@ -282,9 +330,10 @@ impl Run {
     /// Publishes the copies, and writes how far that is, in one step.
     async fn publish(&mut self, copying: &mut Copying) -> Result<(), Error> {
         let Some(position) = self.batch.last().map(|stored| stored.position) else { return Ok(()) };
-        let progress = Progress { position, ..self.progress };
+        let mut progress = self.progress.clone();
+        *progress.of(self.partition) = position;
         let key = &copying.progress_key;
-        let mut transaction = Transaction::new(copying.core.clone());
+        let mut transaction = Transaction::new(self.core.clone());
         if !planted(Bug::CopyUnguarded) {
             transaction = transaction.require_version(key, self.version);
         }
@@ -300,7 +349,7 @@ impl Run {
         let known = done.receipts().filter(|receipt| receipt.duplicate).count() as u64;
         copying.copied.duplicates += known;
         copying.copied.messages += count - known;
-        copying.copied.position = position;
+        copying.copied.position = progress.sum();
         self.version = done.versions.last().copied().unwrap_or_default();
         self.progress = progress;
         if let Some(rate) = copying.rate {
@@ -331,6 +380,7 @@ fn again(stored: StoredMessage, has_priorities: bool) -> (Meta, Bytes) {
     if !has_priorities {
         meta.priority = 0;
     }
+    meta.set_partition(None);
     (meta, body)
 }
 

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use quorate_terms::partitions::PARTITIONS_MAX;
+
 pub use crate::reason::Reason;
 
 /// A client error. [`Error::retryable`] says whether to retry, and [`Error::action`] suggests a fix.
@@ -144,6 +146,9 @@ impl Error {
             Self::SettleUnknown { .. } => {
                 "the message may be redelivered; fence side effects with its lease token".into()
             }
+            Self::Unknown { .. } if self.reason() == Some(&Reason::InTransit) => {
+                "do not repeat it: it is committed, and arrives when its partition is available".into()
+            }
             Self::Unknown { .. } => {
                 let first = match self.is_no_leader() {
                     true => "check that a majority of the nodes are running and can reach each other, then ",
@@ -186,6 +191,12 @@ impl Error {
         }
     }
 
+    /// The number of the queue's partitions, if the reason is [`Reason::PartitionRequired`].
+    pub fn partitions(&self) -> Option<u32> {
+        let details = self.details().filter(|_| self.reason() == Some(&Reason::PartitionRequired))?;
+        details.get("partitions")?.parse().ok().filter(|count| (1..=PARTITIONS_MAX).contains(count))
+    }
+
     /// As the cause of an outcome that is not known.
     pub(crate) fn unknown(self) -> Self {
         match self {
@@ -207,6 +218,7 @@ impl Error {
     pub fn is_out_of_time(&self) -> bool {
         match self {
             Self::OutOfTime { .. } => true,
+            Self::Refused(refusal) => refusal.reason == Reason::InTransit,
             Self::Unknown { cause } => cause.is_out_of_time(),
             _ => false,
         }

@@ -25,6 +25,9 @@ impl Transaction {
     ///
     /// The state is in the key `fan-in/NAME`, which expires seven days after completion.
     ///
+    /// With a partitioned queue, all children must have the same message key, `name` must contain that key,
+    /// and the transaction must come from `Job::local`. Otherwise it fails with `CROSS_PARTITION`.
+    ///
     /// ```no_run
     /// # use quorate_client::{Job, Transaction};
     /// fn resized(job: Job<(u64, u32, u32)>) -> Transaction {
@@ -55,6 +58,9 @@ impl Transaction {
     ///
     /// The state is in the key `event/NAME`. A name has one waiter. The message gets the id `event/NAME`, and
     /// has at most 45 KiB.
+    ///
+    /// With a partitioned queue, the rules of [`Transaction::fan_in`] apply. The message must go to the same
+    /// partition, and the signal must come from a client that is bound to it.
     pub fn wait_for_event<T, C: Codec<T>>(
         mut self,
         name: &str,
@@ -65,13 +71,17 @@ impl Transaction {
         let mut message = message.into();
         // A message that was passed on may carry an earlier event.
         message.meta.headers.retain(|(name, _)| name != EVENT);
+        if message.meta.key.is_empty() && message.meta.partition().is_none() {
+            // Otherwise its id would take it to another partition.
+            message.meta.set_partition(self.core.calls.bound());
+        }
         // Another id could belong to another message, which would swallow this one or be cancelled for it.
         let own_id = std::mem::replace(&mut message.meta.id, format!("event/{name}"));
         let refuse = |what| Err(Error::Config(format!("event {name:?}: the message cannot have {what}")));
         let then = match &message.meta {
             _ if !own_id.is_empty() => refuse("an id of its own"),
             meta if meta.delay.is_some() || meta.deliver_at.is_some() => refuse("a delay of its own"),
-            meta if meta.headers.len() >= HEADERS_MAX => {
+            meta if meta.headers.len() >= HEADERS_MAX + usize::from(meta.partition().is_some()) => {
                 refuse("so many headers that the event's does not fit")
             }
             _ => self.continuation(queue, message),

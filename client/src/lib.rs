@@ -53,6 +53,9 @@
 //! Producer and consumer sessions survive disconnects and leader changes. See [`Producer`] for the behaviour
 //! on timeout. A [`Consumer`] resumes its unsettled leases, and messages that the application still holds are
 //! not delivered twice.
+//!
+//! The same code works on a [partitioned](Queues::create_partitioned) queue. Positions, lease tokens and KV
+//! keys then belong to one partition; see [`Client::partition`] and [`Job::local`].
 #![warn(missing_docs)]
 // These pages are for others: none of them points to what is private.
 #![deny(rustdoc::private_intra_doc_links)]
@@ -80,6 +83,7 @@ mod message;
 mod message_status;
 mod moving;
 mod namespaces;
+mod partitioned;
 mod producer;
 mod queue;
 mod queues;
@@ -107,8 +111,8 @@ mod worker;
 pub use answers::{
     Act, ConsumerStat, CreatedQueue, CreatedSubscription, Diagnosis, DiskState, Layout, Member,
     MemberVersions, Members, MessageEvent, MessageFailure, MessageState, NodeInfo, Obstacle, Peeked,
-    PeekedMessage, PlannedMove, ProducerSession, QueueCheck, QueueInfo, QueueStat, ReplicaStatus, Role,
-    ShardInfo, SubscriptionInfo, Survivor, Unparked, Versions,
+    PeekedMessage, PlannedMove, ProducerSession, QueueCheck, QueueDetails, QueueInfo, QueueStat,
+    ReplicaStatus, Role, ShardInfo, SubscriptionInfo, Survivor, Unparked, Versions,
 };
 pub use backup::Backup;
 pub use client::{Client, ClientBuilder};
@@ -127,12 +131,13 @@ pub use message::{Message, Meta};
 pub use message_status::{Finish, MessageStatus};
 pub use moving::Moving;
 pub use namespaces::{KeyUsage, Namespace, NamespaceDetails, Namespaces, Occupation, Quotas};
+pub use partitioned::partition_of;
 pub use producer::{Pending, Producer, ProducerBuilder, Receipt};
 pub use queue::{Queue, RawQueue};
 pub use queues::{Peek, Queues, Which};
 pub use random::{Random, SystemRandom};
 pub use reader::{Reader, StoredMessage};
-pub use request::REPLY_TO;
+pub use request::{REPLY_PARTITION, REPLY_TO};
 pub use schedules::{Cron, Schedule, Schedules};
 pub use select::{Filter, Selector, Start};
 pub use settings::{

@@ -6,6 +6,9 @@ use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use quorate_proto::v1;
 
+/// Holds the explicit partition of an outgoing message, since [`Meta`] cannot gain a field. It is not sent.
+const PARTITION: &str = "quorate-partition";
+
 /// A message to publish. Limits: id and subject 256 bytes each, key 1 KiB, 64 headers totalling 64 KiB, body
 /// 16 MiB.
 ///
@@ -67,6 +70,18 @@ impl Meta {
     /// Returns the value of the first header with this name.
     pub fn header(&self, name: &str) -> Option<&[u8]> {
         self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| &value[..])
+    }
+
+    /// The partition that [`Message::partition`] has set. Received messages have none.
+    pub fn partition(&self) -> Option<u32> {
+        std::str::from_utf8(self.header(PARTITION)?).ok()?.parse().ok()
+    }
+
+    /// Sets or removes the explicit partition. It is kept in `headers`, as `quorate-partition`, until the
+    /// message is encoded.
+    pub fn set_partition(&mut self, partition: Option<u32>) {
+        self.headers.retain(|(name, _)| name != PARTITION);
+        self.headers.extend(partition.map(|partition| (PARTITION.into(), partition.to_string().into())));
     }
 }
 
@@ -133,6 +148,18 @@ impl<T> Message<T> {
         self.meta.priority = priority;
         self
     }
+
+    /// Sets the partition. By default the key decides, then the id. A queue without partitions ignores it.
+    ///
+    /// ```
+    /// let message = quorate_client::Message::new("flush").partition(3);
+    /// assert_eq!(message.meta.partition(), Some(3));
+    /// ```
+    #[must_use]
+    pub fn partition(mut self, partition: u32) -> Self {
+        self.meta.set_partition(Some(partition));
+        self
+    }
 }
 
 /// Zero stands for nothing on the wire; the shortest time that was asked for is 1 ms.
@@ -184,8 +211,12 @@ impl Encoder {
         Self { message, chunk: BytesMut::new(), is_new: true }
     }
 
-    pub(crate) fn encode(&mut self, meta: Meta, body: Bytes) -> Bytes {
+    pub(crate) fn encode(&mut self, mut meta: Meta, body: Bytes) -> Bytes {
         let message = &mut self.message;
+        message.partition = meta.partition();
+        if message.partition.is_some() {
+            meta.set_partition(None);
+        }
         message.id = meta.id;
         message.key = meta.key;
         message.subject = meta.subject;
@@ -219,6 +250,16 @@ pub(crate) fn decode(encoded: Bytes) -> Result<(Meta, Bytes, String), prost::Dec
     v1::Message::decode(encoded).map(from_wire)
 }
 
+/// [`decode`] for a message that is still to be published, and so keeps its explicit partition.
+pub(crate) fn decode_outgoing(encoded: Bytes) -> Result<(Meta, Bytes, String), prost::DecodeError> {
+    let message = v1::Message::decode(encoded)?;
+    let (partition, mut decoded) = (message.partition, from_wire(message));
+    if partition.is_some() {
+        decoded.0.set_partition(partition);
+    }
+    Ok(decoded)
+}
+
 /// Takes body and content type out of a message.
 pub(crate) fn from_wire(message: v1::Message) -> (Meta, Bytes, String) {
     let headers = message.headers.into_iter().map(|header| (header.name, header.value)).collect();
@@ -239,6 +280,15 @@ pub(crate) fn from_wire(message: v1::Message) -> (Meta, Bytes, String) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn explicit_partition_is_a_field_on_the_wire_and_is_not_received() {
+        let Message { meta, value } = Message::new(Bytes::new()).partition(1).header("h", "v").partition(0);
+        let encoded = Encoder::new("").encode(meta.clone(), value);
+        assert_eq!(v1::Message::decode(encoded.clone()).unwrap().partition, Some(0));
+        assert_eq!(decode(encoded.clone()).unwrap().0, Message::new(()).header("h", "v").meta);
+        assert_eq!(decode_outgoing(encoded).unwrap().0, meta);
+    }
 
     #[test]
     fn messages_of_any_length_round_trip() {

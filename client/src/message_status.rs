@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::try_join_all;
 use quorate_proto::v1;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -11,6 +12,7 @@ use crate::answers::{MessageFailure, MessageState, PeekedMessage};
 use crate::calls::Caller;
 use crate::error::Error;
 use crate::kv::WAIT_MAX;
+use crate::partitioned::{each, patiently};
 
 /// Where the latest message with an id stands in a subscription. A finished message has a status only for
 /// [`SubscriptionOptions::keep_status`](crate::SubscriptionOptions::keep_status).
@@ -135,6 +137,29 @@ impl MessageStatus {
 /// Waits up to `at_most` until the message is finished or parked.
 pub(crate) async fn read(
     calls: &Caller,
+    place: (&str, &str),
+    id: &str,
+    at_most: Duration,
+) -> Result<Option<MessageStatus>, Error> {
+    let partitions = match read_one(calls.clone(), place, id, at_most).await {
+        Err(error) => error.partitions().ok_or(error)?,
+        found => return found,
+    };
+    // Its key may have put it in any partition.
+    let read = |calls| read_one(calls, place, id, Duration::ZERO);
+    let reads = each(calls, partitions).map(|calls| patiently(calls, read));
+    let found = try_join_all(reads).await?.into_iter().zip(0..);
+    let found = found.filter_map(|(status, partition)| Some((status?, partition)));
+    match found.max_by_key(|(status, _)| status.published_at_ms) {
+        Some((_, partition)) if !at_most.is_zero() => {
+            Box::pin(read_one(calls.partition(partition), place, id, at_most)).await
+        }
+        latest => Ok(latest.map(|(status, _)| status)),
+    }
+}
+
+async fn read_one(
+    calls: Caller,
     (queue, subscription): (&str, &str),
     id: &str,
     at_most: Duration,

@@ -77,7 +77,7 @@ impl Moving {
     }
 
     /// Moves the parked messages in position order. Messages that are redriven or discarded concurrently are
-    /// skipped.
+    /// skipped. Partitions are moved one after the other; a selector with positions needs a bound client.
     ///
     /// # Errors
     /// [`Error::Config`] if source and target are the same and the body is unchanged (redrive instead);
@@ -88,8 +88,18 @@ impl Moving {
             return Err(Error::Config("moving to the same queue requires a corrected body".into()));
         }
         self.moved = 0;
-        let queues = Queues::new(self.core.calls.clone());
-        let has_priorities = queues.show(&self.to).await?.settings.priorities;
+        let target = Queues::new(self.core.calls.unbound()).definition(&self.to).await?;
+        let has_priorities = target.queue.settings.priorities;
+        let Err(error) = self.run_in(self.core.clone(), has_priorities).await else { return Ok(()) };
+        for partition in 0..error.partitions().filter(|_| !self.which.has_positions()).ok_or(error)? {
+            Box::pin(self.run_in(self.core.partition(partition), has_priorities)).await?;
+        }
+        Ok(())
+    }
+
+    /// Moves those of an unpartitioned queue, or of one partition.
+    async fn run_in(&mut self, core: Core, has_priorities: bool) -> Result<(), Error> {
+        let queues = Queues::new(core.calls.clone());
         let (mut from, mut batch, mut bytes) = (0, Vec::new(), 0);
         loop {
             let page = queues.parked(&self.from, &self.subscription, &self.which, from).await?;
@@ -98,23 +108,23 @@ impl Moving {
                     message.meta.priority = 0;
                 }
                 if batch.len() == BATCH_MESSAGES || bytes + message.body.len() > BATCH_BYTES {
-                    self.commit(std::mem::take(&mut batch)).await?;
+                    self.commit(&core, std::mem::take(&mut batch)).await?;
                     bytes = 0;
                 }
                 bytes += message.body.len();
                 batch.push(message);
             }
             if page.next_position == 0 {
-                return self.commit(batch).await;
+                return self.commit(&core, batch).await;
             }
             from = page.next_position;
         }
     }
 
     /// Moves these, but for those that are not parked any more.
-    async fn commit(&mut self, mut batch: Vec<PeekedMessage>) -> Result<(), Error> {
+    async fn commit(&mut self, core: &Core, mut batch: Vec<PeekedMessage>) -> Result<(), Error> {
         while !batch.is_empty() {
-            let mut transaction = Transaction::new(self.core.clone());
+            let mut transaction = Transaction::new(core.clone());
             for message in &batch {
                 let body = self.body.clone().unwrap_or_else(|| message.body.clone());
                 transaction = transaction.take_parked(&self.from, &self.subscription, message.position).push(
@@ -158,6 +168,8 @@ impl Moving {
         let own = headers.into_iter().filter(|(name, _)| !name.starts_with(FORWARD_HEADER_PREFIX));
         let told = told.into_iter().filter(|(_, value)| !value.is_empty());
         let told = told.map(|(what, value)| (format!("{FORWARD_HEADER_PREFIX}{what}"), Bytes::from(value)));
-        Meta { key, subject, headers: own.chain(told).collect(), priority, ..Meta::default() }
+        let mut meta = Meta { key, subject, headers: own.chain(told).collect(), priority, ..Meta::default() };
+        meta.set_partition(None);
+        meta
     }
 }

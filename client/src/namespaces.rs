@@ -2,7 +2,10 @@
 
 use quorate_proto::v1;
 use quorate_proto::v1::namespaces_client::NamespacesClient;
+use quorate_terms::partitions::PARTITIONS_MAX;
+use tokio::time::Instant;
 
+use crate::backoff::Backoff;
 use crate::calls::Caller;
 use crate::error::Error;
 
@@ -90,6 +93,8 @@ pub struct NamespaceDetails {
     pub shard: u32,
     /// False if that shard did not respond, so that the usage is unknown.
     pub available: bool,
+    /// The shard of each partition, from partition 0. Empty if the server is older.
+    pub partition_shards: Vec<u32>,
 }
 
 /// A place among the connections of a namespace, until it is dropped. See [`Namespaces::occupy`].
@@ -141,7 +146,8 @@ impl Namespaces {
     }
 
     /// Creates a namespace outside shard 0, and returns its shard. The cluster may form a new shard for it,
-    /// which takes about two seconds. `partitions` must be 1. Needs format version 6.
+    /// which takes about two seconds. For `partitions` above 1 it then calls [`Namespaces::add_partitions`].
+    /// Needs format version 6.
     ///
     /// # Errors
     /// Same as [`Namespaces::create`].
@@ -154,13 +160,53 @@ impl Namespaces {
         if partitions == 0 {
             return Err(Error::Config("partitions: must be at least 1".into()));
         }
+        if partitions > PARTITIONS_MAX {
+            return Err(Error::Config(format!("partitions: must be at most {PARTITIONS_MAX}")));
+        }
         // An older server would ignore the count, and create the namespace in shard 0.
         if self.calls.read(v1::VersionRequest {}).await?.members.iter().any(|member| member.writes < 6) {
             return Err(Error::Protocol("data shards need format version 6; upgrade all nodes first".into()));
         }
-        let request =
-            v1::CreateNamespaceRequest { name: name.to_owned(), quotas: Some(to_wire(quotas)), partitions };
-        Ok(self.calls.change_slowly(request).await?.shard)
+        let quotas = Some(to_wire(quotas));
+        let request = v1::CreateNamespaceRequest { name: name.to_owned(), quotas, partitions: 1 };
+        let shard = self.calls.change_slowly(request).await?.shard;
+        if partitions > 1 {
+            self.add_partitions(name, partitions, 0).await?;
+        }
+        Ok(shard)
+    }
+
+    /// Gives a namespace at least this many partitions, up to 1024. Partitions from number `shards` on share
+    /// the shards of earlier ones: 1 keeps all in the shard of partition 0, and 0 means the maximum of 64.
+    /// Each new shard takes about two seconds. Idempotent, and only for cluster administrators.
+    ///
+    /// ```no_run
+    /// # use quorate_client::{Client, Error};
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// client.namespaces().add_partitions("shop", 9, 0).await
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`, `INVALID`, `PERMISSION_DENIED` or `LIMIT_REACHED`;
+    /// [`Error::OutOfTime`] if none was added within the client's timeout; [`Error::NoLeader`];
+    /// [`Error::Unknown`]. The partitions that were added remain.
+    pub async fn add_partitions(&self, name: &str, partitions: u32, shards: u32) -> Result<(), Error> {
+        let (mut reached, mut deadline, mut backoff) = (0, self.calls.deadline(), Backoff::new());
+        loop {
+            let request = v1::AddPartitionsRequest { name: name.to_owned(), partitions, shards };
+            match self.calls.change_slowly(request).await?.partitions {
+                now if now >= partitions => return Ok(()),
+                now if now > reached => (reached, deadline) = (now, self.calls.deadline()),
+                _ if Instant::now() < deadline => {
+                    tokio::time::sleep(backoff.wait(self.calls.router.random())).await;
+                }
+                _ => {
+                    let last = format!("the namespace has {reached} of {partitions} partitions");
+                    return Err(Error::OutOfTime { waited: self.calls.timeout, last });
+                }
+            }
+        }
     }
 
     /// Returns the shards that hold a namespace, one for each partition. An unknown name is in shard 0.
@@ -312,6 +358,7 @@ fn details_in(found: v1::Namespace) -> NamespaceDetails {
         shard: found.shard,
         available: !found.unavailable,
         keys,
+        partition_shards: found.partition_shards.clone(),
         namespace: namespace_in(found),
     }
 }

@@ -132,6 +132,14 @@ reasons! {
     InUse = "IN_USE",
     /// No such exchange.
     UnknownExchange = "UNKNOWN_EXCHANGE",
+    /// The queue is partitioned, and the operation needs one partition. See `Client::partition`.
+    PartitionRequired = "PARTITION_REQUIRED",
+    /// The parts of a transaction belong to different partitions.
+    CrossPartition = "CROSS_PARTITION",
+    /// The namespace has fewer partitions than the queue needs.
+    TooFewPartitions = "TOO_FEW_PARTITIONS",
+    /// The request is committed, but another partition has not taken its messages or its definition yet.
+    InTransit = "IN_TRANSIT",
 }
 
 impl fmt::Display for Reason {

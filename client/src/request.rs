@@ -7,23 +7,26 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_terms::partitions::REPLY_PREFIX;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use crate::codec::Codec;
 use crate::consumer::Delivery;
+use crate::core::Core;
 use crate::error::Error;
 use crate::kv::{Kv, KvEntry};
-use crate::message::Message;
+use crate::message::{Message, Meta};
+use crate::partitioned::{cross, destination};
 use crate::queue::Queue;
 use crate::transaction::Transaction;
 
 /// Name of the header that carries the KV key for the reply. The key must begin with `reply/`.
 pub const REPLY_TO: &str = "quorate-reply-to";
 
-/// Reply keys begin with this. A publisher cannot make a consumer write any other key.
-const PREFIX: &str = "reply/";
+/// Name of the header that carries the partition in which the requester waits. Absent means 0.
+pub const REPLY_PARTITION: &str = "quorate-reply-partition";
 
 /// How long an answer is kept for who asked: longer than anybody who is still waiting looks away.
 const KEPT: Duration = Duration::from_secs(60);
@@ -69,13 +72,36 @@ impl<T, C: Codec<T>> Queue<T, C> {
         Ok(self.ask(message.into(), at_most).await?.value)
     }
 
-    async fn ask(&self, message: Message<T>, at_most: Duration) -> Result<KvEntry, Error> {
-        let (core, end) = (self.core(), Instant::now() + at_most);
+    /// Chooses the partition of a request, in which its reply is written.
+    async fn place(&self, meta: &mut Meta) -> Result<Core, Error> {
+        let core = self.core();
+        meta.headers.retain(|(name, _)| name != REPLY_PARTITION);
+        let partitions = core.counts().get(&core.calls, self.name()).await?;
+        if partitions == 0 {
+            return Ok(core.unbound());
+        }
+        let bound = core.calls.bound().filter(|bound| *bound < partitions);
+        let any = || (core.calls.router.random().next_u64() % u64::from(partitions)) as u32;
+        let partition = destination(meta, partitions).or(bound).unwrap_or_else(any);
+        // Explicit, so that it stays there even if the queue has just gained partitions.
+        meta.set_partition(Some(partition));
+        meta.headers.push((REPLY_PARTITION.into(), partition.to_string().into()));
+        Ok(core.partition(partition))
+    }
+
+    async fn ask(&self, mut message: Message<T>, at_most: Duration) -> Result<KvEntry, Error> {
+        let end = Instant::now() + at_most;
+        let core = Box::pin(self.place(&mut message.meta)).await?;
         let mut drawn = [0; 16];
         core.calls.router.random().fill(&mut drawn);
-        let key = format!("{PREFIX}{}", drawn.map(|byte| format!("{byte:02x}")).concat());
+        let key = format!("{REPLY_PREFIX}{}", drawn.map(|byte| format!("{byte:02x}")).concat());
         let message = message.header(REPLY_TO, key.clone()).ttl(at_most);
-        Transaction::new(core.clone()).publish(self, message).commit().await?;
+        let done = Transaction::new(core.clone()).publish(self, message).commit().await?;
+        if core.calls.bound().is_none() && done.receipts().any(|receipt| receipt.position == 0) {
+            core.counts().forget(self.name());
+            let why = "the queue has just been partitioned, so this request cannot be answered";
+            return Err(cross(why, "send the request again").unknown());
+        }
         let left = end.saturating_duration_since(Instant::now());
         let answer = Kv::new(core.calls.clone()).wait(&key, 0, left).await?;
         answer.ok_or_else(|| Error::OutOfTime { waited: at_most, last: "no reply received".into() })
@@ -90,20 +116,32 @@ impl<T> Delivery<T> {
 
     fn reply_to(&self) -> Option<&str> {
         let header = self.meta.headers.iter().rfind(|(name, _)| name == REPLY_TO)?;
-        std::str::from_utf8(&header.1).ok().filter(|key| key.starts_with(PREFIX))
+        // A publisher cannot make a consumer write any other key.
+        std::str::from_utf8(&header.1).ok().filter(|key| key.starts_with(REPLY_PREFIX))
+    }
+
+    fn reply_partition(&self) -> u32 {
+        let header = self.meta.headers.iter().rfind(|(name, _)| name == REPLY_PARTITION);
+        header.and_then(|(_, value)| std::str::from_utf8(value).ok()?.parse().ok()).unwrap_or(0)
     }
 }
 
 impl Transaction {
     /// Acknowledges a request and replies with a JSON value of at most 64 KiB. The transaction fails if the
     /// lease is stale or a reply already exists. A message that expects no reply is only acknowledged, and so
-    /// is one that names a key outside `reply/`.
+    /// is one that names a key outside `reply/`. It fails with `CROSS_PARTITION` if the requester waits in
+    /// another partition than the delivery's, as after forwarding.
     pub fn reply<T>(self, delivery: &Delivery<T>, answer: &impl Serialize) -> Self {
-        let acked = if self.acks(delivery) { self } else { self.ack(delivery) };
-        match delivery.reply_to() {
-            Some(key) => acked.require_absent(key).put_json_for(key, answer, Some(KEPT)),
-            None => acked,
+        let mut acked = if self.acks(delivery) { self } else { self.ack(delivery) };
+        let Some(key) = delivery.reply_to() else { return acked };
+        let (there, here) = (delivery.reply_partition(), delivery.partition().unwrap_or(0));
+        if there != here && acked.spoilt.is_none() {
+            acked.spoilt = Some(cross(
+                format!("the requester waits in partition {there}, but the request is in partition {here}"),
+                "send requests directly to the queue that answers them, with a current client",
+            ));
         }
+        acked.require_absent(key).put_json_for(key, answer, Some(KEPT))
     }
 }
 

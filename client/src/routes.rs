@@ -2,12 +2,16 @@
 //! shard delays no other.
 //!
 //! A namespace is assumed to be in shard 0 until a node answers `WRONG_SHARD`.
+//!
+//! A server limits the streams of a connection, and each partition needs its own. So the partitions of a
+//! shard are spread over several routers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_terms::partitions::split;
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -16,7 +20,10 @@ use crate::connect::{Address, Channel};
 use crate::credentials::Credentials;
 use crate::error::{Error, Reason};
 use crate::random::Random;
-use crate::router::{ATTEMPT_FIRST, Failed, Leader, Led, Link, ShardRouter};
+use crate::router::{ATTEMPT_FIRST, Failed, Lane, Leader, Led, Link, ShardRouter};
+
+/// Partitions that share a router, and so a connection.
+const PARTITIONS_PER_LANE: u32 = 32;
 
 /// What calls are for.
 #[derive(Clone)]
@@ -33,9 +40,9 @@ pub(crate) struct Router {
 
 struct Shared {
     first: Arc<ShardRouter>,
-    others: Mutex<BTreeMap<u32, Arc<ShardRouter>>>,
+    others: Mutex<BTreeMap<Lane, Arc<ShardRouter>>>,
     /// The namespaces that are known to be in other shards.
-    homes: Mutex<BTreeMap<Arc<str>, u32>>,
+    homes: Mutex<BTreeMap<Arc<str>, Lane>>,
 }
 
 impl Router {
@@ -51,7 +58,7 @@ impl Router {
 
     /// A router to the same cluster with other credentials.
     pub(crate) fn with_credentials(&self, credentials: Credentials) -> Self {
-        Self::new(self.shared.first.sibling(0, credentials), self.target.clone())
+        Self::new(self.shared.first.sibling((0, 0), credentials), self.target.clone())
     }
 
     pub(crate) fn credentials(&self) -> &Credentials {
@@ -119,17 +126,17 @@ impl Router {
 
     /// See [`ShardRouter::lost`].
     pub(crate) fn lost(&self, leader: &Leader, now_at: Option<Address>, answer: String) {
-        self.of(leader.shard).lost(leader, now_at, answer);
+        self.of(leader.lane).lost(leader, now_at, answer);
     }
 
     /// See [`ShardRouter::moved_from`].
     pub(crate) async fn moved_from(&self, current: &Leader) -> bool {
-        self.of(current.shard).moved_from(current).await
+        self.of(current.lane).moved_from(current).await
     }
 
     /// See [`ShardRouter::gone_from`].
     pub(crate) async fn gone_from(&self, current: &Leader) -> bool {
-        self.of(current.shard).gone_from(current).await
+        self.of(current.lane).gone_from(current).await
     }
 
     /// See [`ShardRouter::no_leader`].
@@ -139,18 +146,21 @@ impl Router {
 
     fn current(&self) -> Arc<ShardRouter> {
         self.of(match &self.target {
-            Target::Shard(id) => *id,
-            Target::Namespace(name) => self.shared.homes.lock().get(name).copied().unwrap_or(0),
+            Target::Shard(id) => (*id, 0),
+            Target::Namespace(name) => {
+                let home = self.shared.homes.lock().get(name).copied();
+                home.unwrap_or_else(|| (0, split(name).1.unwrap_or(0) / PARTITIONS_PER_LANE))
+            }
         })
     }
 
-    fn of(&self, shard: u32) -> Arc<ShardRouter> {
+    fn of(&self, lane: Lane) -> Arc<ShardRouter> {
         let Shared { first, others, .. } = &*self.shared;
-        if shard == 0 {
+        if lane == (0, 0) {
             return first.clone();
         }
-        let new = || Arc::new(first.sibling(shard, first.credentials().clone()));
-        others.lock().entry(shard).or_insert_with(new).clone()
+        let new = || Arc::new(first.sibling(lane, first.credentials().clone()));
+        others.lock().entry(lane).or_insert_with(new).clone()
     }
 
     /// Notes the shard that an error names for the namespace. Returns whether it names one.
@@ -158,7 +168,13 @@ impl Router {
         let (Target::Namespace(name), Error::Refused(refusal)) = (&self.target, error) else { return false };
         let shard = refusal.details.get("shard").filter(|_| refusal.reason == Reason::WrongShard);
         let Some(shard) = shard.and_then(|id| id.parse().ok()) else { return false };
-        self.shared.homes.lock().insert(name.clone(), shard);
+        let mut homes = self.shared.homes.lock();
+        if homes.get(name).is_none_or(|(known, _)| *known != shard) {
+            // Counted, since a shard may have only every 64th partition.
+            let neighbours = homes.iter().filter(|(other, home)| home.0 == shard && other.contains('@'));
+            let lane = if name.contains('@') { neighbours.count() as u32 / PARTITIONS_PER_LANE } else { 0 };
+            homes.insert(name.clone(), (shard, lane));
+        }
         true
     }
 }

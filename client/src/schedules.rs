@@ -9,7 +9,7 @@ use quorate_proto::v1;
 use crate::calls::Caller;
 use crate::codec::Codec;
 use crate::error::Error;
-use crate::message::{Message, decode};
+use crate::message::{Message, decode_outgoing};
 use crate::queue::Queue;
 
 /// A cron expression in a time zone.
@@ -170,7 +170,7 @@ impl Schedules {
 
 fn schedule_in(schedule: v1::Schedule) -> Result<Schedule, Error> {
     let v1::Schedule { name, cron, time_zone, queue, message, skip_missed, next_ms, last_ms, .. } = schedule;
-    let (meta, value, _) = decode(message).map_err(|e| Error::WrongType {
+    let (meta, value, _) = decode_outgoing(message).map_err(|e| Error::WrongType {
         what: format!("the message of the schedule {name:?}"),
         problem: e.to_string(),
     })?;

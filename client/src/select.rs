@@ -91,6 +91,11 @@ impl Filter {
 }
 
 impl Selector {
+    /// Positions mean something in one partition only.
+    pub(crate) fn has_positions(&self) -> bool {
+        self.from_position != 0 || self.to_position != 0
+    }
+
     /// Whether a message matches, by the rules of the server.
     pub(crate) fn takes(&self, position: u64, meta: &Meta) -> bool {
         let is_filtered = self.filter.as_ref().is_none_or(|Filter { subject, headers }| {

@@ -19,18 +19,24 @@ pub(crate) enum Verdict {
 
 /// Judges a status.
 pub(crate) fn judge(status: &Status) -> Verdict {
-    let Some(info) =
-        status.get_details_error_info().filter(|info| info.domain == quorate_proto::ERROR_DOMAIN)
-    else {
-        return judge_bare(status);
-    };
+    let Some(refusal) = refusal_of(status) else { return judge_bare(status) };
+    let field = |name: &str| refusal.details.get(name).unwrap_or_default();
+    if refusal.reason == Reason::NotLeader {
+        return elsewhere(field("leader_addr"), field("leader_name"));
+    }
+    judge_refusal(refusal)
+}
+
+/// The error of a request that is committed, while its messages have not reached their partition.
+pub(crate) fn in_transit(status: &Status) -> Option<Error> {
+    refusal_of(status).filter(|refusal| refusal.reason == Reason::InTransit).map(Error::Refused)
+}
+
+fn refusal_of(status: &Status) -> Option<Refusal> {
+    let info = status.get_details_error_info().filter(|info| info.domain == quorate_proto::ERROR_DOMAIN)?;
     let mut details: Details = info.metadata.into_iter().collect();
     let (action, retry) = (details.take("action"), details.take("retry"));
-    let field = |name: &str| details.get(name).unwrap_or_default().to_owned();
-    if Reason::from_wire(&info.reason) == Reason::NotLeader {
-        return elsewhere(&field("leader_addr"), &field("leader_name"));
-    }
-    judge_refusal(Refusal {
+    Some(Refusal {
         reason: Reason::from_wire(&info.reason),
         message: status.message().to_owned(),
         action: action.unwrap_or_default(),
@@ -66,6 +72,8 @@ pub(crate) fn judge_refusal(refusal: Refusal) -> Verdict {
             busy: false,
         },
         Reason::Unknown => Verdict::Again { answer: answer(), applied: true, busy: false },
+        // The node is well, and only waits for another partition.
+        Reason::InTransit => Verdict::Again { answer: answer(), applied: true, busy: true },
         Reason::ShuttingDown => {
             Verdict::Again { answer: "is shutting down".into(), applied: false, busy: false }
         }
@@ -129,6 +137,12 @@ fn judge_bare(status: &Status) -> Verdict {
                 busy: false,
             }
         }
+        // Either end closes a connection on which many streams were given up at once.
+        Code::ResourceExhausted if status.message().starts_with("h2 protocol error") => Verdict::Again {
+            answer: format!("closed the connection: {}", root_cause(status)),
+            applied: true,
+            busy: true,
+        },
         Code::DeadlineExceeded => Verdict::Again { answer: "timed out".into(), applied: true, busy: false },
         code => {
             let answer = format!("{code}: {}", status.message());
@@ -212,6 +226,12 @@ mod tests {
             let verdict = judge(&status(reason, &[]));
             assert!(matches!(verdict, Verdict::Again { applied: a, .. } if a == applied), "{verdict:?}");
         }
+    }
+
+    #[test]
+    fn connection_that_is_closed_for_its_load_is_retried() {
+        let verdict = judge(&Status::resource_exhausted("h2 protocol error: http2 error"));
+        assert!(matches!(verdict, Verdict::Again { applied: true, busy: true, .. }), "{verdict:?}");
     }
 
     #[test]

@@ -7,6 +7,7 @@ use quorate_proto::v1;
 use crate::answers::{ConsumerStat, CreatedSubscription, Obstacle, SubscriptionInfo, Unparked};
 use crate::calls::Caller;
 use crate::error::Error;
+use crate::partitioned::{change_all, read_all};
 use crate::select::{Selector, Start};
 use crate::settings::{SubscriptionOptions, SubscriptionSettings};
 
@@ -57,16 +58,24 @@ impl Subscriptions {
         Ok(CreatedSubscription::from_wire(self.calls.change(request).await?))
     }
 
-    /// Lists the queue's subscriptions, sorted by name.
+    /// Lists the queue's subscriptions, sorted by name. Statistics are summed over the partitions.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`; [`Error::NoLeader`].
     pub async fn list(&self) -> Result<Vec<SubscriptionInfo>, Error> {
-        let request =
-            v1::ListSubscriptionsRequest { namespace: self.calls.namespace(), queue: self.queue.clone() };
-        let listed = self.calls.read(request).await?;
-        let index = listed.applied_index;
-        Ok(listed.subscriptions.into_iter().map(|one| SubscriptionInfo::from_wire(one, index)).collect())
+        let request = |namespace| v1::ListSubscriptionsRequest { namespace, queue: self.queue.clone() };
+        let mut lists = read_all(&self.calls, request).await?.into_iter().map(|listed| {
+            let index = listed.applied_index;
+            listed.subscriptions.into_iter().map(move |one| SubscriptionInfo::from_wire(one, index))
+        });
+        // Partition 0 has the definitions first.
+        let mut all: Vec<SubscriptionInfo> = lists.next().into_iter().flatten().collect();
+        for other in lists.flatten() {
+            if let Some(known) = all.iter_mut().find(|known| known.name == other.name) {
+                known.stat = known.stat.plus(other.stat);
+            }
+        }
+        Ok(all)
     }
 
     /// Replaces a subscription's settings and filter if `revision` matches the current one from
@@ -97,10 +106,17 @@ impl Subscriptions {
     /// # Errors
     /// Same as [`Subscriptions::list`].
     pub async fn options(&self) -> Result<BTreeMap<String, SubscriptionOptions>, Error> {
-        let request =
-            v1::ListSubscriptionsRequest { namespace: self.calls.namespace(), queue: self.queue.clone() };
-        let listed = self.calls.read(request).await?.subscriptions.into_iter();
+        let ask = |calls: Caller| async move {
+            let (namespace, queue) = (calls.namespace(), self.queue.clone());
+            calls.read(v1::ListSubscriptionsRequest { namespace, queue }).await
+        };
+        let listed = match ask(self.calls.clone()).await {
+            Err(error) if error.partitions().is_some() => ask(self.calls.partition(0)).await?,
+            listed => listed?,
+        };
         Ok(listed
+            .subscriptions
+            .into_iter()
             .map(|one| (one.name, SubscriptionOptions::from_wire(one.options.unwrap_or_default())))
             .collect())
     }
@@ -164,32 +180,39 @@ impl Subscriptions {
     /// Moves a subscription to a new start and revokes its leases. Earlier messages count as done; the rest
     /// are delivered as if new. Returns the position from which delivery continues.
     ///
+    /// On a partitioned queue it moves every partition and returns 0. A position needs a bound client.
+    ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION` or `OUT_OF_RANGE`;
     /// [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn seek(&self, name: &str, to: Start) -> Result<u64, Error> {
-        let request = v1::SeekRequest {
-            namespace: self.calls.namespace(),
+        let request = |namespace, _: u32| v1::SeekRequest {
+            namespace,
             queue: self.queue.clone(),
             name: name.to_owned(),
             to: Some(to.to_wire()),
         };
-        Ok(self.calls.change(request).await?.position)
+        if matches!(to, Start::Position(_)) {
+            return Ok(self.calls.change(request(self.calls.namespace(), 1)).await?.position);
+        }
+        let sought = change_all(&self.calls, request).await?;
+        Ok(if let [only] = &sought[..] { only.position } else { 0 })
     }
 
     /// Lists a subscription's consumers in the order they attached; an empty name means `default`. In `total`
-    /// order, the first one receives all messages.
+    /// order, the first one receives all messages. A consumer of a partitioned queue is listed once for each
+    /// partition.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `UNKNOWN_SUBSCRIPTION`; [`Error::NoLeader`].
     pub async fn consumers(&self, name: &str) -> Result<Vec<ConsumerStat>, Error> {
-        let request = v1::ConsumersRequest {
-            namespace: self.calls.namespace(),
+        let request = |namespace| v1::ConsumersRequest {
+            namespace,
             queue: self.queue.clone(),
             subscription: name.to_owned(),
         };
-        let listed = self.calls.read(request).await?;
-        Ok(listed.consumers.into_iter().map(ConsumerStat::from_wire).collect())
+        let lists = read_all(&self.calls, request).await?.into_iter();
+        Ok(lists.flat_map(|listed| listed.consumers).map(ConsumerStat::from_wire).collect())
     }
 
     /// Explains why delivery is stalled or limited, most severe reason first. The list is empty only while
@@ -198,17 +221,18 @@ impl Subscriptions {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `UNKNOWN_SUBSCRIPTION`; [`Error::NoLeader`].
     pub async fn explain(&self, name: &str) -> Result<Vec<Obstacle>, Error> {
-        let request = v1::ExplainRequest {
-            namespace: self.calls.namespace(),
+        let request = |namespace| v1::ExplainRequest {
+            namespace,
             queue: self.queue.clone(),
             subscription: name.to_owned(),
         };
-        let explained = self.calls.read(request).await?;
-        Ok(explained.obstacles.into_iter().map(Obstacle::from_wire).collect())
+        let lists = read_all(&self.calls, request).await?.into_iter();
+        Ok(Obstacle::of_partitions(lists.map(|explained| explained.obstacles).collect()))
     }
 
     /// Requeues parked messages at their original positions and resets their attempt counts. `per_second`
-    /// limits the rate; 0 means no limit.
+    /// limits the rate; 0 means no limit. Partitions share the rate, with at least one message a second each.
+    /// There, a selector with positions needs a bound client.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION` or `INVALID`;
@@ -232,14 +256,21 @@ impl Subscriptions {
         which: &Selector,
         per_second: u32,
     ) -> Result<Unparked, Error> {
-        let request = v1::UnparkRequest {
-            namespace: self.calls.namespace(),
+        let request = |namespace, partitions: u32| v1::UnparkRequest {
+            namespace,
             queue: self.queue.clone(),
             subscription: name.to_owned(),
             action: action.into(),
             selector: Some(which.to_wire()),
-            per_second,
+            per_second: (per_second / partitions).max(per_second.min(1)),
         };
-        Ok(Unparked::from_wire(self.calls.change(request).await?))
+        if which.has_positions() {
+            return Ok(Unparked::from_wire(self.calls.change(request(self.calls.namespace(), 1)).await?));
+        }
+        let all = change_all(&self.calls, request).await?.into_iter().map(Unparked::from_wire);
+        Ok(all.fold(Unparked::default(), |sum, one| Unparked {
+            messages: sum.messages + one.messages,
+            job: sum.job.or(one.job),
+        }))
     }
 }

@@ -121,6 +121,32 @@ pub struct NamespaceUsage {
     pub last_token: u64,
     #[prost(uint64, tag = "14")]
     pub last_version: u64,
+    /// Messages and definitions that wait for other partitions.
+    #[prost(uint64, tag = "15")]
+    pub in_transit: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RelayRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub cluster_id: ::prost::bytes::Bytes,
+    /// An encoded Relay command of the state machine.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub command: ::prost::bytes::Bytes,
+    /// Only checks whether its first parcel has a target.
+    #[prost(bool, tag = "3")]
+    pub is_probe: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RelayResponse {
+    /// The partition has everything below this number.
+    #[prost(uint64, tag = "1")]
+    pub next: u64,
+    /// Why it took no more; empty if it has everything.
+    #[prost(string, tag = "2")]
+    pub blocked: ::prost::alloc::string::String,
+    /// For a probe by subject: the queues that it is routed to.
+    #[prost(string, repeated, tag = "3")]
+    pub queues: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupPart {
@@ -1976,10 +2002,13 @@ pub mod directory_client {
                 .insert(GrpcMethod::new("quorate.peer.v1.Directory", "Usage"));
             self.inner.unary(req, path, codec).await
         }
-        /// Streams a shard's part of a backup from its leader.
+        /// Takes a shard's part of a backup from its leader. Each of the first three
+        /// requests gets an empty part: relays are paused, the snapshot is open, relays
+        /// have resumed. The fourth starts the data. A request with a name only keeps
+        /// the stream alive.
         pub async fn backup(
             &mut self,
-            request: impl tonic::IntoRequest<super::ShardRequest>,
+            request: impl tonic::IntoStreamingRequest<Message = super::ShardRequest>,
         ) -> std::result::Result<
             tonic::Response<tonic::codec::Streaming<super::BackupPart>>,
             tonic::Status,
@@ -1996,10 +2025,33 @@ pub mod directory_client {
             let path = http::uri::PathAndQuery::from_static(
                 "/quorate.peer.v1.Directory/Backup",
             );
-            let mut req = request.into_request();
+            let mut req = request.into_streaming_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.peer.v1.Directory", "Backup"));
-            self.inner.server_streaming(req, path, codec).await
+            self.inner.streaming(req, path, codec).await
+        }
+        /// Delivers messages or definitions to a partition in a shard that the node
+        /// leads.
+        pub async fn relay(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RelayRequest>,
+        ) -> std::result::Result<tonic::Response<super::RelayResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.peer.v1.Directory/Relay",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.peer.v1.Directory", "Relay"));
+            self.inner.unary(req, path, codec).await
         }
     }
 }
@@ -2054,11 +2106,20 @@ pub mod directory_server {
             >
             + std::marker::Send
             + 'static;
-        /// Streams a shard's part of a backup from its leader.
+        /// Takes a shard's part of a backup from its leader. Each of the first three
+        /// requests gets an empty part: relays are paused, the snapshot is open, relays
+        /// have resumed. The fourth starts the data. A request with a name only keeps
+        /// the stream alive.
         async fn backup(
             &self,
-            request: tonic::Request<super::ShardRequest>,
+            request: tonic::Request<tonic::Streaming<super::ShardRequest>>,
         ) -> std::result::Result<tonic::Response<Self::BackupStream>, tonic::Status>;
+        /// Delivers messages or definitions to a partition in a shard that the node
+        /// leads.
+        async fn relay(
+            &self,
+            request: tonic::Request<super::RelayRequest>,
+        ) -> std::result::Result<tonic::Response<super::RelayResponse>, tonic::Status>;
     }
     /// Spreads the catalogue, and reaches shards of which the caller has no replica.
     /// Every request carries the cluster id of shard 0.
@@ -2358,7 +2419,7 @@ pub mod directory_server {
                     struct BackupSvc<T: Directory>(pub Arc<T>);
                     impl<
                         T: Directory,
-                    > tonic::server::ServerStreamingService<super::ShardRequest>
+                    > tonic::server::StreamingService<super::ShardRequest>
                     for BackupSvc<T> {
                         type Response = super::BackupPart;
                         type ResponseStream = T::BackupStream;
@@ -2368,7 +2429,9 @@ pub mod directory_server {
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<super::ShardRequest>,
+                            request: tonic::Request<
+                                tonic::Streaming<super::ShardRequest>,
+                            >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
@@ -2394,7 +2457,50 @@ pub mod directory_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.server_streaming(method, req).await;
+                        let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.peer.v1.Directory/Relay" => {
+                    #[allow(non_camel_case_types)]
+                    struct RelaySvc<T: Directory>(pub Arc<T>);
+                    impl<T: Directory> tonic::server::UnaryService<super::RelayRequest>
+                    for RelaySvc<T> {
+                        type Response = super::RelayResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RelayRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Directory>::relay(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RelaySvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

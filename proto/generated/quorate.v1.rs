@@ -41,6 +41,10 @@ pub struct Message {
     /// enabled.
     #[prost(uint32, tag = "10")]
     pub priority: u32,
+    /// Partition of a partitioned queue. If absent, the key decides, then the id.
+    /// Queues without partitions ignore it. Needs format version 6.
+    #[prost(uint32, optional, tag = "11")]
+    pub partition: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Header {
@@ -237,6 +241,9 @@ pub struct OpenProducer {
     /// so resent messages are never mistaken for another producer's.
     #[prost(uint64, tag = "5")]
     pub resume: u64,
+    /// Optional: the queue whose partitions ProducerOpened is to report.
+    #[prost(string, tag = "6")]
+    pub queue: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PublishBatch {
@@ -286,6 +293,9 @@ pub struct ProducerOpened {
     /// session ends.
     #[prost(uint64, tag = "3")]
     pub producer: u64,
+    /// Partitions of OpenProducer.queue; 0 if it has none or does not exist.
+    #[prost(uint32, tag = "4")]
+    pub partitions: u32,
 }
 /// Publisher confirm: the messages are on disk on a majority of nodes.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -296,7 +306,8 @@ pub struct Receipt {
     #[prost(message, repeated, tag = "2")]
     pub positions: ::prost::alloc::vec::Vec<PositionRun>,
 }
-/// `count` consecutive positions.
+/// `count` consecutive positions. A message that was relayed to another partition
+/// has a run of its own, with position 0.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PositionRun {
     #[prost(uint64, tag = "1")]
@@ -1714,6 +1725,10 @@ pub struct StatResponse {
     pub forwarded: u64,
     #[prost(uint64, tag = "20")]
     pub not_forwarded: u64,
+    /// Messages for this queue that were published in this partition, and have not
+    /// reached their own yet. Set by Stat.
+    #[prost(uint64, tag = "21")]
+    pub in_transit: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateSubscriptionRequest {
@@ -3145,9 +3160,13 @@ pub struct Queue {
     /// Revision of the settings; increases with every change.
     #[prost(uint64, tag = "5")]
     pub revision: u64,
-    /// Statistics of the "default" subscription; set by List and Show.
+    /// Statistics of the "default" subscription; set by List and Show. For a
+    /// partitioned queue, only if the request names a partition.
     #[prost(message, optional, tag = "6")]
     pub stat: ::core::option::Option<StatResponse>,
+    /// Number of its partitions; 0 if it is not partitioned.
+    #[prost(uint32, tag = "7")]
+    pub partitions: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateQueueRequest {
@@ -3160,6 +3179,10 @@ pub struct CreateQueueRequest {
     pub default_subscription: ::core::option::Option<SubscriptionSettings>,
     #[prost(message, optional, tag = "4")]
     pub settings: ::core::option::Option<QueueSettings>,
+    /// 2 to 1024 partitions; 0 or 1 creates an unpartitioned queue. Fails with
+    /// TOO_FEW_PARTITIONS if the namespace has fewer.
+    #[prost(uint32, tag = "5")]
+    pub partitions: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateQueueResponse {
@@ -3245,6 +3268,22 @@ pub struct UpdateQueueResponse {
     #[prost(uint64, tag = "1")]
     pub revision: u64,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RepartitionRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// The new number, at most 1024. It cannot be lowered.
+    #[prost(uint32, tag = "3")]
+    pub partitions: u32,
+    /// Required if the number changes: keys move to other partitions, while their
+    /// stored messages and local KV keys stay.
+    #[prost(bool, tag = "4")]
+    pub remap_keys: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RepartitionResponse {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PurgeQueueRequest {
     #[prost(string, tag = "1")]
@@ -3708,6 +3747,31 @@ pub mod queues_client {
             req.extensions_mut().insert(GrpcMethod::new("quorate.v1.Queues", "Update"));
             self.inner.unary(req, path, codec).await
         }
+        /// Raises the number of a queue's partitions.
+        pub async fn repartition(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RepartitionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RepartitionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Queues/Repartition",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.Queues", "Repartition"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Removes all messages that are not currently leased from every subscription.
         pub async fn purge(
             &mut self,
@@ -3912,6 +3976,14 @@ pub mod queues_server {
             request: tonic::Request<super::UpdateQueueRequest>,
         ) -> std::result::Result<
             tonic::Response<super::UpdateQueueResponse>,
+            tonic::Status,
+        >;
+        /// Raises the number of a queue's partitions.
+        async fn repartition(
+            &self,
+            request: tonic::Request<super::RepartitionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RepartitionResponse>,
             tonic::Status,
         >;
         /// Removes all messages that are not currently leased from every subscription.
@@ -4251,6 +4323,51 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = UpdateSvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Queues/Repartition" => {
+                    #[allow(non_camel_case_types)]
+                    struct RepartitionSvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::RepartitionRequest>
+                    for RepartitionSvc<T> {
+                        type Response = super::RepartitionResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RepartitionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::repartition(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RepartitionSvc(inner);
                         let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -7398,9 +7515,13 @@ pub struct Namespace {
     /// The shard that holds it.
     #[prost(uint32, tag = "11")]
     pub shard: u32,
-    /// List only: its shard did not answer, so the counts above are unknown.
+    /// A shard did not answer, so the counts above are unknown.
     #[prost(bool, tag = "12")]
     pub unavailable: bool,
+    /// The shard of each partition, from partition 0. The counts of consumers,
+    /// producers, keys and bytes are sums over them; quotas apply to each.
+    #[prost(uint32, repeated, tag = "13")]
+    pub partition_shards: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateNamespaceRequest {
@@ -7434,6 +7555,24 @@ pub struct UpdateNamespaceRequest {
 pub struct UpdateNamespaceResponse {
     #[prost(uint64, tag = "1")]
     pub revision: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddPartitionsRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The number that it is to have at least; at most 1024.
+    #[prost(uint32, tag = "2")]
+    pub partitions: u32,
+    /// Partitions from this number on share the shards of the earlier ones. 1 keeps
+    /// all in the shard of partition 0. 0 means 64, which is the maximum.
+    #[prost(uint32, tag = "3")]
+    pub shards: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddPartitionsResponse {
+    /// The number that it has now.
+    #[prost(uint32, tag = "1")]
+    pub partitions: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteNamespaceRequest {
@@ -7617,6 +7756,32 @@ pub mod namespaces_client {
                 .insert(GrpcMethod::new("quorate.v1.Namespaces", "Update"));
             self.inner.unary(req, path, codec).await
         }
+        /// Adds partitions to a namespace. One call adds as many as it can in a few
+        /// seconds; repeat it until the response has the requested number.
+        pub async fn add_partitions(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AddPartitionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AddPartitionsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Namespaces/AddPartitions",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.Namespaces", "AddPartitions"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Deletes a namespace that has no queues and no keys.
         pub async fn delete(
             &mut self,
@@ -7748,6 +7913,15 @@ pub mod namespaces_server {
             request: tonic::Request<super::UpdateNamespaceRequest>,
         ) -> std::result::Result<
             tonic::Response<super::UpdateNamespaceResponse>,
+            tonic::Status,
+        >;
+        /// Adds partitions to a namespace. One call adds as many as it can in a few
+        /// seconds; repeat it until the response has the requested number.
+        async fn add_partitions(
+            &self,
+            request: tonic::Request<super::AddPartitionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AddPartitionsResponse>,
             tonic::Status,
         >;
         /// Deletes a namespace that has no queues and no keys.
@@ -7940,6 +8114,51 @@ pub mod namespaces_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = UpdateSvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Namespaces/AddPartitions" => {
+                    #[allow(non_camel_case_types)]
+                    struct AddPartitionsSvc<T: Namespaces>(pub Arc<T>);
+                    impl<
+                        T: Namespaces,
+                    > tonic::server::UnaryService<super::AddPartitionsRequest>
+                    for AddPartitionsSvc<T> {
+                        type Response = super::AddPartitionsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AddPartitionsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Namespaces>::add_partitions(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AddPartitionsSvc(inner);
                         let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

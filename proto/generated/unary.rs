@@ -14,6 +14,7 @@ impl Unary for crate::v1::ListQueuesRequest { const PATH: &str = "/quorate.v1.Qu
 impl Unary for crate::v1::ShowQueueRequest { const PATH: &str = "/quorate.v1.Queues/Show"; type Answer = crate::v1::ShowQueueResponse; }
 impl Unary for crate::v1::DeleteQueueRequest { const PATH: &str = "/quorate.v1.Queues/Delete"; type Answer = crate::v1::DeleteQueueResponse; }
 impl Unary for crate::v1::UpdateQueueRequest { const PATH: &str = "/quorate.v1.Queues/Update"; type Answer = crate::v1::UpdateQueueResponse; }
+impl Unary for crate::v1::RepartitionRequest { const PATH: &str = "/quorate.v1.Queues/Repartition"; type Answer = crate::v1::RepartitionResponse; }
 impl Unary for crate::v1::PurgeQueueRequest { const PATH: &str = "/quorate.v1.Queues/Purge"; type Answer = crate::v1::PurgeQueueResponse; }
 impl Unary for crate::v1::RescheduleRequest { const PATH: &str = "/quorate.v1.Queues/Reschedule"; type Answer = crate::v1::RescheduleResponse; }
 impl Unary for crate::v1::PeekRequest { const PATH: &str = "/quorate.v1.Queues/Peek"; type Answer = crate::v1::PeekResponse; }
@@ -35,6 +36,7 @@ impl Unary for crate::v1::WhoAmIRequest { const PATH: &str = "/quorate.v1.Users/
 impl Unary for crate::v1::CanRequest { const PATH: &str = "/quorate.v1.Users/Can"; type Answer = crate::v1::CanResponse; }
 impl Unary for crate::v1::CreateNamespaceRequest { const PATH: &str = "/quorate.v1.Namespaces/Create"; type Answer = crate::v1::CreateNamespaceResponse; }
 impl Unary for crate::v1::UpdateNamespaceRequest { const PATH: &str = "/quorate.v1.Namespaces/Update"; type Answer = crate::v1::UpdateNamespaceResponse; }
+impl Unary for crate::v1::AddPartitionsRequest { const PATH: &str = "/quorate.v1.Namespaces/AddPartitions"; type Answer = crate::v1::AddPartitionsResponse; }
 impl Unary for crate::v1::DeleteNamespaceRequest { const PATH: &str = "/quorate.v1.Namespaces/Delete"; type Answer = crate::v1::DeleteNamespaceResponse; }
 impl Unary for crate::v1::ListNamespacesRequest { const PATH: &str = "/quorate.v1.Namespaces/List"; type Answer = crate::v1::ListNamespacesResponse; }
 impl Unary for crate::v1::ShowNamespaceRequest { const PATH: &str = "/quorate.v1.Namespaces/Show"; type Answer = crate::v1::ShowNamespaceResponse; }

@@ -12,8 +12,9 @@ use crate::harness::{Cluster, Command, Running, ports, s, until};
 
 /// All of whose commands are run as they stand there: by `features.rs`, `guide.rs`, `tls.rs`, `http_api/`
 /// and this file.
-const WHOLE: [&str; 10] = [
+const WHOLE: [&str; 11] = [
     "docs/http.md",
+    "docs/partitions.md",
     "docs/features.md",
     "docs/guide.md",
     "docs/from-rabbitmq.md",
@@ -104,6 +105,18 @@ fn runbook_commands_parse() {
         }
     }
     assert!(count > 20, "the commands are found: {count}");
+}
+
+#[test]
+fn partition_examples_create_and_raise_a_queue() {
+    let cluster = Cluster::start(1, &[]);
+    let blocks = fenced(&page("docs/partitions.md")).into_iter().filter(|block| block.language == "sh");
+    for line in blocks.flat_map(|block| block.lines) {
+        let args: Vec<&str> = line.split(' ').skip(1).chain(["--timeout", "2m"]).collect();
+        cluster.command(&args).timeout(crate::harness::s(130)).run().ok();
+    }
+    let shown = cluster.quorate(&["queue", "show", "orders", "--json"]).ok();
+    assert!(shown.stdout.replace(' ', "").contains(r#""partitions":18"#), "{}", shown.stdout);
 }
 
 /// A number as the page writes it.

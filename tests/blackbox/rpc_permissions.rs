@@ -1,7 +1,10 @@
 //! The permissions that each RPC requires.
 
 use prost::Message as _;
+use quorate_client::{Client, Grant, Message, NewUser, Permission, Reason};
 use quorate_proto::v1;
+
+use crate::harness::{Cluster, runtime, s};
 
 /// Who may make a call.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -46,6 +49,11 @@ fn of_cluster() -> Vec<Call> {
             v1::TransferLeaderRequest { name: "none".into(), ..Default::default() }.encode_to_vec(),
         ),
         ("Cluster.Version", Users, Vec::new()),
+        (
+            "Namespaces.AddPartitions",
+            Permitted,
+            v1::AddPartitionsRequest { name: "none".into(), partitions: 2, shards: 1 }.encode_to_vec(),
+        ),
         (
             "Namespaces.Create",
             Permitted,
@@ -141,6 +149,12 @@ fn of_queues() -> Vec<Call> {
             v1::PurgeQueueRequest { name: q(), ..Default::default() }.encode_to_vec(),
         ),
         ("Queues.Read", Permitted, v1::ReadRequest { queue: q(), ..Default::default() }.encode_to_vec()),
+        (
+            "Queues.Repartition",
+            Permitted,
+            v1::RepartitionRequest { name: "none".into(), partitions: 2, ..Default::default() }
+                .encode_to_vec(),
+        ),
         (
             "Queues.Reschedule",
             Permitted,
@@ -269,4 +283,51 @@ fn of_users() -> Vec<Call> {
         ),
         ("Users.WhoAmI", Users, Vec::new()),
     ]
+}
+
+#[test]
+fn grants_of_a_namespace_apply_in_each_of_its_partitions() {
+    let cluster = Cluster::start(1, &[]);
+    let user =
+        |grant| NewUser { password: Some("correct horse".into()), grants: vec![grant], ..NewUser::default() };
+    let login = |name| {
+        let builder = Client::builder().endpoints(cluster.endpoints().split(',')).timeout(s(60));
+        builder.password(name, "correct horse").build().expect("a client")
+    };
+    let publish = async |client: &Client, queue: &str| {
+        let message = Message::new(1).partition(0);
+        client.transaction().publish(&client.queue::<u32>(queue), message).commit().await.map(drop)
+    };
+    runtime().block_on(async {
+        cluster.client(s(60)).users().create("ada", user(Grant::admin())).await.expect("the first user");
+        let (ada, ben) = (login("ada"), login("ben"));
+        ada.namespaces().create("shop", Default::default()).await.expect("a namespace");
+        for (namespace, queue) in [("default", "q"), ("default", "other"), ("shop", "q")] {
+            let queues = ada.in_namespace(namespace).queues();
+            queues
+                .create_partitioned(queue, 2, 0, Default::default(), Default::default())
+                .await
+                .expect("a queue");
+        }
+        ada.users().create("ben", user(Grant::queue("q", [Permission::Publish]))).await.expect("a user");
+        for partition in 0..2 {
+            let (own, foreign) = (ben.partition(partition), ben.in_namespace("shop").partition(partition));
+            publish(&own, "q").await.expect("it is granted");
+            let refused = [
+                publish(&own, "other").await,
+                publish(&foreign, "q").await,
+                own.queue::<u32>("q").consumer().attach().await.map(drop),
+                own.queues().purge("q").await,
+                own.transaction().put("k", "v").commit().await.map(drop),
+                foreign.kv().get("k").await.map(drop),
+            ];
+            for (nth, result) in refused.iter().enumerate() {
+                let reason = result.as_ref().err().and_then(|error| error.reason());
+                assert_eq!(reason, Some(&Reason::PermissionDenied), "call {nth} in partition {partition}");
+            }
+        }
+        let more =
+            ben.namespaces().add_partitions("default", 3, 0).await.expect_err("it needs an administrator");
+        assert_eq!(more.reason(), Some(&Reason::PermissionDenied));
+    });
 }

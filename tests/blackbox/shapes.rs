@@ -4,6 +4,7 @@
 //! ends in `|null` is nullable.
 
 mod extra_data;
+mod partitioned;
 #[path = "../released/check.rs"]
 mod released;
 mod shape;
@@ -14,6 +15,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
 use self::extra_data::more;
+use self::partitioned::PARTITIONED;
 use self::shape::{BINDING, STAT, Shape};
 use crate::fixture;
 use crate::harness::{Cluster, pages_with, runtime, s};
@@ -46,7 +48,12 @@ type Pinned = (&'static str, String, &'static [&'static str]);
 fn verbs() -> Vec<Pinned> {
     // From the first user on only its token is let in, so they come last.
     let before = [of_queues(), of_subscriptions(), of_messages(), of_some_messages(), of_the_rest()].concat();
-    [before, of_operations(), of_exchanges(), of_namespaces(), of_users()].concat()
+    let mut all = [before, of_operations(), of_exchanges(), of_namespaces(), of_users()].concat();
+    for (verb, keys, _) in PARTITIONED {
+        let (_, shape, _) = all.iter_mut().find(|(known, ..)| known == verb).expect("a pinned verb");
+        *shape = text(&[shape, keys]);
+    }
+    all
 }
 
 #[test]
@@ -425,7 +432,9 @@ fn json_output_matches_the_pinned_keys_and_types() {
     for (verb, shape, commands) in verbs() {
         let shape = Shape::read(&shape);
         let mut seen = BTreeSet::new();
-        for command in commands {
+        let partitioned = PARTITIONED.iter().filter(|(of, ..)| *of == verb);
+        let partitioned = partitioned.map(|(_, _, command)| format!("{command} --namespace wide"));
+        for command in commands.iter().map(ToString::to_string).chain(partitioned) {
             let command = command.replace("{dir}", dir);
             let args: Vec<&str> = command.split(' ').chain(["-o", "json"]).collect();
             let asked = cluster.command(&args).env("XDG_CONFIG_HOME", cluster.dir());

@@ -201,7 +201,7 @@ fn cluster_of_format_version_5_gains_shards_while_its_clients_keep_working() {
     let lines = cluster.file("lines", (0..5000).map(|n| format!("{n}\n")).collect::<String>());
     old_client(&format!("queue create backlog --order total {root}")).run().ok();
     old_client(&format!("publish backlog --file {lines} {root}")).run().ok();
-    let bench = format!("bench pipeline --rate 200 --seconds 40 {root}");
+    let bench = format!("bench pipeline --rate 200 --seconds 60 {root}");
     let mut load = old_client(&bench).timeout(s(200)).start();
     for node in 0..3 {
         assert_eq!(cluster.node(node).stop(), 0);
@@ -215,12 +215,23 @@ fn cluster_of_format_version_5_gains_shards_while_its_clients_keep_working() {
     run(&cluster, &create).ok();
     run(&cluster, &format!("queue create q --namespace shop {root}")).ok();
     run(&cluster, "publish q x --namespace shop").fails(1, &["UNAUTHENTICATED"]);
+    run(&cluster, &format!("queue create wide --order key --partitions 4 {root}")).ok();
     assert!(load.is_running(), "the load ended too early: {}", load.complained());
     // It verifies that nothing was lost, repeated or reordered.
     load.wait().ok();
     old_client(&format!("publish q x --namespace shop {root}")).run().fails(1, &["CLIENT_TOO_OLD"]);
     old_client(&format!("cluster backup {} {root}", cluster.path("b"))).run().fails(1, &["CLIENT_TOO_OLD"]);
     assert_eq!(old_client(&format!("cluster status -o json {root}")).run().ok().lines().len(), 3);
+    // The released client knows no partitions, so partition 0 relays its messages.
+    for key in ["a", "b", "c", "d", "e", "f"] {
+        old_client(&format!("publish wide {key} --key {key} {root}")).run().ok();
+        let home = quorate_client::partition_of(key.as_bytes(), 4);
+        let received = run(&cluster, &format!("receive wide --count 1 --body --partition {home} {root}"));
+        assert_eq!(received.ok().stdout, format!("{key}\n"));
+    }
+    for line in ["receive wide --count 1", "stat wide"] {
+        old_client(&format!("{line} {root}")).run().fails(1, &["CLIENT_TOO_OLD"]);
+    }
     let received =
         old_client(&format!("receive backlog --count 5000 --body {root}")).timeout(s(120)).run().ok();
     assert_eq!(received.stdout, std::fs::read_to_string(lines).expect("the file"));

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_client::{
-    Client, Error, QueueSettings, Reason, Refusal, SubscriptionOptions, SubscriptionSettings, Subscriptions,
+    Client, Error, QueueDetails, QueueSettings, Reason, Refusal, SubscriptionOptions, SubscriptionSettings,
+    Subscriptions,
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -22,8 +23,14 @@ const DEPENDENT: [(&str, &str); 4] =
     [("max_attempts", "on_exhausted"), ("max_lag", "on_lag"), ("rate", "rate_period_ms"), ("rate", "burst")];
 
 pub(crate) async fn queue(client: &Client, name: &str, changes: &Changes) -> Result<(), Error> {
+    // Settings that were read can be written back, so they may have the current number of partitions.
+    let changes = &mut changes.clone();
+    let wanted = changes.remove("partitions").map(|count| count.as_u64().unwrap_or(0));
     loop {
-        let current = client.queues().show(name).await?;
+        let QueueDetails { queue: current, partitions, .. } = client.queues().details(name).await?;
+        if wanted.is_some_and(|wanted| wanted.max(1) != u64::from(partitions.max(1))) {
+            return Err(Error::Config("an update cannot change the partitions; use repartition".into()));
+        }
         let mut new = QueueSettings::from(merged::<Queue>(of_queue(&current.settings), changes)?);
         if new.max_length.or(new.max_bytes).is_none() && !changes.contains_key("on_full") {
             new.on_full = None;
@@ -111,12 +118,14 @@ pub(crate) async fn current(
     (queue, name): (&str, &str),
     data: &mut Vec<u8>,
 ) -> Result<Value, Error> {
-    let (subs, own) = (client.subscriptions(queue), client.queues().show(queue).await?.settings);
+    let (subs, details) = (client.subscriptions(queue), client.queues().details(queue).await?);
+    let mut own = of_queue(&details.queue.settings);
+    if details.partitions > 0 {
+        own["partitions"] = details.partitions.into();
+    }
     let sub = subs.list().await?.into_iter().find(|sub| sub.name == name);
     let options = subs.options().await?.remove(name).unwrap_or_default();
-    Ok(
-        json!({ "queue": of_queue(&own), "subscription": sub.map(|sub| of_subscription(&sub.settings, &options, data)) }),
-    )
+    Ok(json!({ "queue": own, "subscription": sub.map(|sub| of_subscription(&sub.settings, &options, data)) }))
 }
 
 fn merged<T: DeserializeOwned>(current: Value, changes: &Changes) -> Result<T, Error> {

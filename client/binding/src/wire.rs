@@ -163,11 +163,12 @@ pub(crate) struct Outgoing {
     deliver_at_ms: Option<Millis>,
     ttl_ms: Option<Millis>,
     priority: Option<u8>,
+    partition: Option<u32>,
 }
 
 impl Outgoing {
     pub(crate) fn message(self, data: &Bytes) -> Result<Message<Bytes>, Error> {
-        let meta = Meta {
+        let mut meta = Meta {
             id: self.id.unwrap_or_default(),
             key: self.key.map(|key| key.bytes(data)).transpose()?.unwrap_or_default(),
             subject: self.subject.unwrap_or_default(),
@@ -177,12 +178,15 @@ impl Outgoing {
             ttl: duration(self.ttl_ms),
             priority: self.priority.unwrap_or(0),
         };
+        if self.partition.is_some() {
+            meta.set_partition(self.partition);
+        }
         Ok(Message { value: self.body.bytes(data)?, meta })
     }
 }
 
 /// A delivered message. It is an array, which hosts parse faster than an object: position, token, attempt,
-/// time of publication, content type, body (always a span), id, key, subject, headers, priority.
+/// time of publication, content type, body (always a span), id, key, subject, headers, priority, partition.
 #[derive(Serialize)]
 pub(crate) struct Incoming<'a>(
     Big,
@@ -196,12 +200,19 @@ pub(crate) struct Incoming<'a>(
     &'a str,
     Vec<(&'a str, Blob)>,
     u8,
+    Option<u32>,
 );
 
 impl<'a> Incoming<'a> {
     pub(crate) fn of(delivery: &'a Delivery<Bytes>, data: &mut Vec<u8>) -> Self {
         let Delivery { position, token, attempt, published_at_ms, meta, content_type, value, .. } = delivery;
         Self::new((*position, *token, *attempt, *published_at_ms), (meta, content_type, value), data)
+            .in_partition(delivery.partition())
+    }
+
+    pub(crate) fn in_partition(mut self, partition: Option<u32>) -> Self {
+        self.11 = partition;
+        self
     }
 
     /// Also for a message that is only read, whose token is 0.
@@ -222,6 +233,7 @@ impl<'a> Incoming<'a> {
             &meta.subject,
             meta.headers.iter().map(|(name, value)| (&**name, Blob::text_or_span(value, data))).collect(),
             meta.priority,
+            None,
         )
     }
 }

@@ -60,6 +60,17 @@ pub trait Consumer: Send + 'static {
         None
     }
 
+    /// The partition that the position refers to.
+    fn partition(_delivery: &Self::Delivery) -> u32 {
+        0
+    }
+
+    /// The number of the message's key, if each producer's messages with that key must arrive in order,
+    /// across all consumers.
+    fn key(_delivery: &Self::Delivery) -> Option<u64> {
+        None
+    }
+
     /// Sends an acknowledgement for each message and clears the batch.
     fn ack(
         &mut self,

@@ -51,11 +51,20 @@ pub(crate) async fn join(mut tasks: JoinSet<Tally>) -> Tally {
     total
 }
 
+/// The element at an index, which is added if it is missing.
+fn slot<T: Default>(all: &mut Vec<T>, index: u32) -> &mut T {
+    let index = index as usize;
+    if index >= all.len() {
+        all.resize_with(index + 1, T::default);
+    }
+    &mut all[index]
+}
+
 struct One<C: Consumer> {
     consumer: C,
     phase: Arc<Phase>,
-    /// Of each producer, where the broker tells positions.
-    seen: Vec<LastSeen>,
+    /// By partition and producer, where the broker tells positions.
+    seen: Vec<Vec<LastSeen>>,
     /// Acknowledgements.
     handed_in: u64,
     tally: Tally,
@@ -134,13 +143,13 @@ impl<C: Consumer> One<C> {
             return false;
         }
         if let Some(position) = C::position(delivery) {
-            let at = payload.producer as usize;
-            if at >= self.seen.len() {
-                self.seen.resize(at + 1, LastSeen::default());
-            }
-            if !self.seen[at].follows(position, payload.seq) {
+            let seen = slot(slot(&mut self.seen, C::partition(delivery)), payload.producer);
+            if !seen.follows(position, payload.seq) {
                 phase.tracker.disordered(payload.producer);
             }
+        }
+        if let Some(key) = C::key(delivery) {
+            phase.tracker.received_with_key(payload.producer, key, payload.seq);
         }
         if phase.clock.counts(now) {
             self.tally.record(now.saturating_duration_since(phase.clock.start + payload.sent));

@@ -1,5 +1,7 @@
 //! Delivery check: detects lost, duplicated and reordered messages for each producer.
 
+use std::collections::BTreeMap;
+
 use parking_lot::Mutex;
 
 /// What each producer had confirmed and what was received of it.
@@ -13,8 +15,10 @@ struct One {
     received: Bits,
     /// Deliveries of messages that had been received before.
     repeated: u64,
-    /// Messages whose number is out of the order of positions.
+    /// Messages whose number is out of the order of positions, or of their key.
     disordered: u64,
+    /// The last number received with each key.
+    keys: BTreeMap<u64, u64>,
 }
 
 /// Results of the delivery check, as message counts.
@@ -75,6 +79,15 @@ impl Tracker {
         let first = one.received.set(seq);
         one.repeated += u64::from(!first);
         first
+    }
+
+    /// Notes the key of a first delivery.
+    pub(crate) fn received_with_key(&self, producer: u32, key: u64, seq: u64) {
+        if let Some(one) = self.producers.get(producer as usize) {
+            let mut one = one.lock();
+            let is_late = one.keys.insert(key, seq).is_some_and(|last| last > seq);
+            one.disordered += u64::from(is_late);
+        }
     }
 
     pub(crate) fn disordered(&self, producer: u32) {
@@ -166,6 +179,17 @@ mod tests {
         let mut seen = LastSeen::default();
         assert!(seen.follows(5, 0) && seen.follows(7, 1) && seen.follows(6, 0));
         assert!(!seen.follows(8, 0));
+    }
+
+    #[test]
+    fn order_is_checked_for_each_key_of_each_producer() {
+        let tracker = Tracker::new(2);
+        for (producer, key, seq) in [(0, 7, 5), (0, 8, 1), (1, 7, 0), (0, 7, 6)] {
+            tracker.received_with_key(producer, key, seq);
+        }
+        assert!(verdict(&tracker, 0));
+        tracker.received_with_key(0, 7, 4);
+        assert!(!verdict(&tracker, 0));
     }
 
     #[test]

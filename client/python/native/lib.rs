@@ -52,11 +52,17 @@ impl Engine {
     }
 }
 
+#[pyfunction]
+fn partition_of(key: &[u8], partitions: u32) -> u32 {
+    quorate_binding::partition_of(key, partitions)
+}
+
 // The interpreter lock keeps `call` and `close` apart.
 #[pymodule(gil_used = true)]
 fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<Engine>()?;
     module.add_class::<Call>()?;
     module.add_class::<Inbox>()?;
+    module.add_function(wrap_pyfunction!(partition_of, module)?)?;
     module.add("Forked", module.py().get_type::<Forked>())
 }

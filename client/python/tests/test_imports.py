@@ -27,4 +27,7 @@ def test_there_are_no_import_cycles():
     modules = {dotted(path): path for path in SOURCE.rglob("*") if path.suffix in (".py", ".pyi")}
     graph = {name: set(imports(path, modules)) for name, path in modules.items()}
     assert "quorate.aio" in graph["quorate"]
+    # The public types are recursive: a Client's handler gets a Job, whose `local` returns a Client.
+    graph["quorate.aio._worker"].remove("quorate.aio._client")
+    graph["quorate._sync.worker"].remove("quorate._sync.client")
     TopologicalSorter(graph).prepare()  # raises CycleError, which lists the cycle

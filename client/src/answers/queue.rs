@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_proto::v1;
+use quorate_terms::partitions::PARTITIONS_MAX;
 
 use crate::error::Error;
 use crate::settings::{QueueSettings, SubscriptionSettings};
@@ -32,6 +33,18 @@ pub struct QueueInfo {
     pub revision: u64,
     /// Statistics of the `default` subscription; `None` if it was deleted, and in the result of a create.
     pub stat: Option<QueueStat>,
+}
+
+/// A queue with the number of its partitions. See [`crate::Queues::details`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct QueueDetails {
+    /// Its settings, and its statistics summed over the partitions. It has none if one is unavailable.
+    pub queue: QueueInfo,
+    /// Number of its partitions; 0 if it is not partitioned.
+    pub partitions: u32,
+    /// The partitions that did not respond, each with its error.
+    pub unavailable: Vec<(u32, Error)>,
 }
 
 /// Result of [`crate::Queues::check`].
@@ -129,7 +142,8 @@ pub struct QueueStat {
 
 impl QueueInfo {
     pub(crate) fn from_wire(wire: v1::Queue, applied_index: u64) -> Self {
-        let v1::Queue { name, default_subscription, created_at_ms, settings, revision, stat } = wire;
+        let v1::Queue { name, default_subscription, created_at_ms, settings, revision, stat, partitions: _ } =
+            wire;
         Self {
             name,
             settings: settings.map_or_else(QueueSettings::default, QueueSettings::from_wire),
@@ -147,6 +161,32 @@ impl QueueInfo {
     }
 }
 
+impl QueueDetails {
+    pub(crate) fn from_wire(wire: v1::Queue, applied_index: u64) -> Self {
+        let partitions = wire.partitions.min(PARTITIONS_MAX);
+        Self { queue: QueueInfo::from_wire(wire, applied_index), partitions, unavailable: Vec::new() }
+    }
+
+    /// Adds the figures of one partition.
+    pub(crate) fn add(&mut self, partition: u32, stat: Result<Option<QueueStat>, Error>) {
+        match stat {
+            Ok(Some(stat)) if self.unavailable.is_empty() => {
+                self.queue.stat = Some(self.queue.stat.unwrap_or_default().plus(stat));
+            }
+            Ok(_) => {}
+            Err(error) => {
+                self.queue.stat = None;
+                self.unavailable.push((partition, error));
+            }
+        }
+    }
+
+    /// Fails unless every partition has responded.
+    pub(crate) fn complete(self) -> Result<QueueInfo, Error> {
+        self.unavailable.into_iter().next().map_or(Ok(self.queue), |(_, error)| Err(error))
+    }
+}
+
 impl CreatedQueue {
     pub(crate) fn from_wire(wire: v1::CreateQueueResponse) -> Result<Self, Error> {
         Ok(Self { queue: QueueInfo::expected(wire.queue, 0)?, created: wire.created })
@@ -154,6 +194,34 @@ impl CreatedQueue {
 }
 
 impl QueueStat {
+    /// Adds the figures of another partition. A consumer has a session in each, so `consumers` is the larger
+    /// number, like `oldest_age`. The positions and `applied_index` belong to one partition, and become 0.
+    #[must_use]
+    pub fn plus(self, other: QueueStat) -> QueueStat {
+        Self {
+            length: self.length + other.length,
+            ready: self.ready + other.ready,
+            leased: self.leased + other.leased,
+            delayed: self.delayed + other.delayed,
+            retrying: self.retrying + other.retrying,
+            parked: self.parked + other.parked,
+            bytes: self.bytes + other.bytes,
+            first_position: 0,
+            last_position: 0,
+            oldest_age: self.oldest_age.max(other.oldest_age),
+            consumers: self.consumers.max(other.consumers),
+            acknowledged: self.acknowledged + other.acknowledged,
+            failed: self.failed + other.failed,
+            expired: self.expired + other.expired,
+            discarded: self.discarded + other.discarded,
+            dropped: self.dropped + other.dropped,
+            forwarded: self.forwarded + other.forwarded,
+            not_forwarded: self.not_forwarded + other.not_forwarded,
+            unseen: self.unseen + other.unseen,
+            applied_index: 0,
+        }
+    }
+
     /// Figures in an answer that says for all of it what was looked at.
     pub(crate) fn of(self, applied_index: u64) -> Self {
         Self { applied_index, ..self }

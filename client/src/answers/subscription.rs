@@ -303,6 +303,29 @@ impl ConsumerStat {
 }
 
 impl Obstacle {
+    /// Combines the lists of a queue's partitions.
+    pub(crate) fn of_partitions(mut lists: Vec<Vec<v1::Obstacle>>) -> Vec<Self> {
+        use v1::ObstacleKind as Kind;
+        if lists.len() == 1 {
+            return lists.remove(0).into_iter().map(Self::from_wire).collect();
+        }
+        let is_empty = lists.iter().all(|list| list.iter().any(|one| one.kind() == Kind::Empty));
+        let mut all: Vec<(usize, v1::Obstacle)> = Vec::new();
+        for (rank, one) in lists.into_iter().flat_map(|list| list.into_iter().enumerate()) {
+            let same = all.iter_mut().find(|(_, known)| known.kind == one.kind);
+            match (one.kind(), same) {
+                (Kind::Empty, _) if !is_empty => {}
+                (Kind::Paused | Kind::NoConsumer | Kind::NoCredit | Kind::Empty, Some(_)) => {}
+                (Kind::Looking | Kind::Delayed | Kind::Failed | Kind::Parked | Kind::Leased, Some(same)) => {
+                    same.1.count += one.count;
+                }
+                _ => all.push((rank, one)),
+            }
+        }
+        all.sort_by_key(|(rank, _)| *rank);
+        all.into_iter().map(|(_, one)| Self::from_wire(one)).collect()
+    }
+
     pub(crate) fn from_wire(wire: v1::Obstacle) -> Self {
         use v1::ObstacleKind as Kind;
         let kind = wire.kind();

@@ -8,6 +8,7 @@ use quorate_proto::v1;
 use quorate_proto::v1::receive_request::Request;
 use quorate_proto::v1::receive_response::Response;
 use quorate_simpoint::{Bug, buggify, planted};
+use quorate_terms::partitions::bind;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -20,6 +21,7 @@ use super::stream::{Opener, Stream};
 use crate::backoff::Backoff;
 use crate::error::{Error, Reason};
 use crate::inbox::close_and_take;
+use crate::partitioned::lacks_definition;
 use crate::silence::{SILENCE, Silence};
 use crate::status::{Verdict, judge};
 
@@ -129,12 +131,19 @@ impl Actor {
 
     /// Runs until the session is detached or fails; dropping the handle aborts it.
     // No async function, so that the actor is compiled here, and not in every program with a session.
-    pub(super) fn start(self, stream: Stream) -> JoinHandle<()> {
+    pub(super) fn start(self, stream: Option<Stream>) -> JoinHandle<()> {
         tokio::spawn(self.run(stream))
     }
 
-    async fn run(mut self, mut stream: Stream) {
+    async fn run(mut self, mut first: Option<Stream>) {
         loop {
+            let stream = match first.take() {
+                Some(stream) => stream,
+                None => match self.attach_again().await {
+                    Ok(stream) => stream,
+                    Err(error) => return self.end(&error, true).await,
+                },
+            };
             self.shared.attached(&stream.attached, stream.asked);
             self.todo.settles.rewind();
             self.todo.detach_sent = false;
@@ -151,10 +160,6 @@ impl Actor {
                 End::Fatal(error) => return self.end(&error, true).await,
                 End::Over => return self.end(&Error::Closed("consumer"), false).await,
             }
-            stream = match self.attach_again().await {
-                Ok(stream) => stream,
-                Err(error) => return self.end(&error, true).await,
-            };
         }
     }
 
@@ -310,7 +315,9 @@ impl Actor {
                     Some(Reason::UnknownConsumer) if !self.restarts => End::Fatal(error),
                     // The session's name is random, so it was fenced by an attempt of our own that arrived
                     // late; one that ended begins anew under its name, and its leases are lost.
-                    Some(Reason::UnknownConsumer | Reason::ConsumerFenced) => End::Again { pause: true },
+                    Some(Reason::UnknownConsumer | Reason::ConsumerFenced | Reason::PartitionRequired) => {
+                        End::Again { pause: true }
+                    }
                     _ => End::Fatal(error),
                 },
                 Verdict::Elsewhere { leader, answer } => {
@@ -332,8 +339,7 @@ impl Actor {
         let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let attach = self.opener.attach.clone();
-            let opener = Opener { router: self.opener.router.clone(), attach };
+            let opener = self.opener.clone();
             let attaching = opener.attach(Instant::now() + self.timeout);
             tokio::pin!(attaching);
             let result = loop {
@@ -363,7 +369,15 @@ impl Actor {
                     tracing::warn!(%error, "consumer is disconnected; retrying");
                     self.shared.trouble(error);
                 }
-                Err(error) => return Err(error),
+                // Partition 0 reports it if the subscription is really gone.
+                Err(error) if self.opener.is_added && lacks_definition(&error) => {
+                    tokio::time::sleep(self.backoff.wait(self.opener.router.random())).await;
+                }
+                Err(error) => {
+                    // The queue was raised, and this session is in partition 0.
+                    self.shared.signal.raise(error.partitions().ok_or(error)?);
+                    self.opener.attach.namespace = bind(&self.opener.attach.namespace, 0);
+                }
             }
         }
     }

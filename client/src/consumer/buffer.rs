@@ -12,6 +12,7 @@ use super::lease_clock::{Due, LeaseClock};
 use super::outcome::FailedSettle;
 use super::resent::Resent;
 use crate::error::Error;
+use crate::partitioned::Load;
 
 /// A delivery that has arrived and was not taken.
 #[derive(Debug)]
@@ -32,6 +33,8 @@ pub(super) struct Lease {
     pub(super) position: u64,
     pub(super) key: Bytes,
     pub(super) due: Due,
+    /// A transaction has settled it. Noted only for a partitioned queue.
+    pub(super) is_committed: bool,
 }
 
 /// What the server has said about it.
@@ -136,7 +139,7 @@ impl State {
                 continue;
             }
             let Waiting { delivery: v1::Delivery { position, token, .. }, due, ref key, .. } = waiting;
-            let lease = Lease { hold: Hold::Kept, position, key: key.clone(), due };
+            let lease = Lease { hold: Hold::Kept, position, key: key.clone(), due, is_committed: false };
             self.held.insert(token, lease);
             self.look_no_later_than(due.early);
             return Some(waiting);
@@ -168,6 +171,26 @@ impl State {
             self.drop_behind(position, &waiting.key);
             self.returned.insert(token, Returned::new(position, waiting.key));
         }
+    }
+
+    /// Drops all that was not taken, to be given back.
+    pub(super) fn drop_untaken(&mut self) {
+        let lost_count = self.lost_count;
+        while let Some(waiting) = self.ready.pop_front() {
+            self.drop_over(waiting);
+        }
+        self.lost_count = lost_count;
+    }
+
+    /// The leases that count against the credit.
+    pub(super) fn load(&self, now: Instant) -> Load {
+        let counts = |lease: &&Lease| {
+            !lease.is_committed && !matches!(lease.hold, Hold::Lost) && !lease.due.is_over(now)
+        };
+        let held = self.held.values().filter(counts).count();
+        // What is acknowledged already cannot be released.
+        let buffered = if self.auto_ack { 0 } else { self.ready.len() };
+        Load { held, buffered, is_connected: self.connected }
     }
 
     fn drop_behind(&mut self, position: u64, key: &Bytes) {

@@ -102,6 +102,12 @@ impl<T> Delivery<T> {
         }
     }
 
+    /// The partition that its position and token belong to. `None` if the queue is not partitioned and the
+    /// client is not bound.
+    pub fn partition(&self) -> Option<u32> {
+        self.lease.partition
+    }
+
     /// A conservative estimate of the remaining lease time: the lease cannot expire sooner. Zero if the lease
     /// has expired, was lost or was settled. With auto-ack there is no lease, and this is [`Duration::MAX`].
     pub fn lease_left(&self) -> Duration {

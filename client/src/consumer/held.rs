@@ -44,6 +44,22 @@ impl Common {
         let shared = Arc::new(Shared::by_hand());
         Self { shared, commands, timeout: Duration::MAX, lease: Duration::MAX, is_by_hand: true }
     }
+
+    /// The next delivery of this session.
+    pub(super) fn pop(self: &Arc<Self>) -> Option<(v1::Delivery, Arc<Self>)> {
+        let (delivery, dropped) = self.shared.pop();
+        self.give_back(dropped);
+        delivery.map(|delivery| (delivery, self.clone()))
+    }
+
+    /// What was dropped since its lease was over may not be over for the server, which reckons exactly: it is
+    /// given back, so that it comes again at once and without a failure that was none.
+    pub(super) fn give_back(&self, dropped: Vec<(u64, u64)>) {
+        for at in dropped {
+            // Without a task there is no session either, and it is back already or soon.
+            let _ = self.commands.send(Command::Settle(Item::give_back(at, self.timeout)));
+        }
+    }
 }
 
 /// A lease that a transaction settles. It may outlive the delivery.
@@ -56,6 +72,13 @@ impl PendingAck {
     pub(crate) fn committed(&self) {
         self.shared.committed(self.token);
     }
+
+    /// Tells its consumer that a queue has partitions now.
+    pub(crate) fn raised(&self, queue: &str, partitions: u32) {
+        if self.shared.place.queue == queue {
+            self.shared.signal.raise(partitions);
+        }
+    }
 }
 
 /// Stands for a lease while the application holds it; the consumer shows it to nobody else meanwhile.
@@ -64,6 +87,8 @@ pub(super) struct Held {
     position: u64,
     token: u64,
     key: Bytes,
+    /// As it was when the message was taken.
+    pub(super) partition: Option<u32>,
     common: Arc<Common>,
     /// A settle is under way, whose answer ends the hold; or there is nothing to settle.
     settling: AtomicBool,
@@ -74,7 +99,12 @@ pub(super) struct Held {
 impl Held {
     pub(super) fn new(position: u64, token: u64, key: Bytes, common: Arc<Common>) -> Self {
         let settling = AtomicBool::new(common.shared.auto_ack());
-        Self { position, token, key, common, settling, excused: AtomicBool::new(false) }
+        let partition = common.shared.place.partition.get().copied();
+        Self { position, token, key, partition, common, settling, excused: AtomicBool::new(false) }
+    }
+
+    pub(super) fn shared(&self) -> &Arc<Shared> {
+        &self.common.shared
     }
 
     pub(super) fn place(&self) -> &Place {

@@ -4,30 +4,28 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::delivery::Delivery;
 use super::shared::Shared;
 
-/// In order `total` all messages are in one lane, in order `key` those of a key. A consumer hands out nothing
+/// In order `total` all messages are in one lane, in order `key` those of a key. A session hands out nothing
 /// of a lane that is occupied.
-#[derive(Clone)]
-pub(crate) struct Lanes(Arc<Shared>);
+pub(crate) struct Lane(Arc<Shared>, Bytes);
 
-impl Lanes {
-    pub(super) fn new(shared: Arc<Shared>) -> Self {
-        Self(shared)
+impl Lane {
+    pub(crate) fn vacate(&self) {
+        self.0.vacate(&self.1);
     }
+}
 
-    /// Occupies the lane of a message with this key, until [`Lanes::vacate`]; `None` if nothing has to wait
-    /// for it.
-    pub(crate) fn occupy(&self, key: &Bytes) -> Option<Bytes> {
-        self.0.occupy(key)
-    }
-
-    pub(crate) fn vacate(&self, lane: &Bytes) {
-        self.0.vacate(lane);
+impl<T> Delivery<T> {
+    /// Occupies its lane, until [`Lane::vacate`]; `None` if nothing has to wait for it.
+    pub(crate) fn occupy(&self) -> Option<Lane> {
+        let shared = self.lease.shared();
+        shared.occupy(&self.meta.key).map(|key| Lane(shared.clone(), key))
     }
 
     /// Whether the lease is known to be lost.
-    pub(crate) fn is_lost(&self, token: u64) -> bool {
-        self.0.is_lost(token)
+    pub(crate) fn is_lost(&self) -> bool {
+        self.lease.shared().is_lost(self.token)
     }
 }

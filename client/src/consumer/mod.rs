@@ -3,6 +3,7 @@
 mod actor;
 mod buffer;
 mod delivery;
+mod group;
 mod held;
 mod lanes;
 mod lease_clock;
@@ -12,7 +13,9 @@ mod receive_error;
 mod resent;
 mod settle;
 mod shared;
+mod signal;
 mod stream;
+mod supervisor;
 mod undecodable;
 
 use std::marker::PhantomData;
@@ -25,26 +28,24 @@ use bytes::Bytes;
 use futures::Stream;
 use quorate_proto::v1;
 use quorate_terms::limits::{CREDIT_BYTES_MAX, CREDIT_MAX};
-use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
 
 use crate::calls::Caller;
 use crate::codec::Codec;
 use crate::error::Error;
 use crate::message::{Meta, decode};
-use crate::router::Failed;
 use crate::settings::millis;
 
-use actor::{Actor, Command};
+use actor::Command;
+use group::{Group, Settings, Taken};
 use held::{Common, Held};
 use outcome::How;
 use settle::Item;
-use shared::{Place, Shared};
+use shared::Shared;
 
 pub use delivery::Delivery;
 pub(crate) use held::PendingAck;
-pub(crate) use lanes::Lanes;
+pub(crate) use lanes::Lane;
 pub use limit::BufferLimit;
 pub use outcome::{FailedSettle, Outcome};
 pub use receive_error::ReceiveError;
@@ -74,6 +75,7 @@ pub struct ConsumerBuilder<T, C> {
     priority: i32,
     discards: bool,
     limit: Option<Arc<dyn BufferLimit>>,
+    floor: u32,
     of: PhantomData<fn() -> T>,
 }
 
@@ -93,6 +95,7 @@ impl<T, C> ConsumerBuilder<T, C> {
             priority: 0,
             discards: false,
             limit: None,
+            floor: 1,
             of: PhantomData,
         }
     }
@@ -174,6 +177,12 @@ impl<T, C> ConsumerBuilder<T, C> {
         self
     }
 
+    /// Sets the least credit of a partition, so that a batch can fill.
+    pub(crate) fn credit_floor(mut self, messages: u32) -> Self {
+        self.floor = messages.max(1);
+        self
+    }
+
     /// Attaches to the subscription.
     ///
     /// # Errors
@@ -202,22 +211,15 @@ impl<T, C> ConsumerBuilder<T, C> {
             priority: self.priority,
             discards: self.discards,
         };
-        let place = Place { queue: attach.queue.clone(), subscription: attach.subscription.clone() };
-        let opener = stream::Opener::new(self.calls.router.clone(), attach);
-        let attaching = opener.attach(self.calls.deadline()).await;
-        let stream = attaching.map_err(Failed::of_change)?;
-        let lease = Duration::from_millis(stream.attached.lease_ms);
-        let shared = Arc::new(Shared::of(place));
-        #[expect(
-            clippy::disallowed_methods,
-            reason = "the credit bounds the settles, and all else is one at a time"
-        )]
-        let (commands, inbox) = mpsc::unbounded_channel();
-        let timeout = self.calls.timeout;
-        let actor = Actor::new(opener, inbox, shared.clone(), timeout, self.restarts, self.limit);
-        let task = actor.start(stream);
-        let common = Arc::new(Common { shared, commands, timeout, lease, is_by_hand: false });
-        Ok(Consumer { codec: self.codec, common, task, of: PhantomData })
+        let settings = Settings {
+            calls: self.calls,
+            attach,
+            restarts: self.restarts,
+            limit: self.limit,
+            floor: self.floor,
+        };
+        let (group, task) = Group::attach(settings).await?;
+        Ok(Consumer { codec: self.codec, group, task, of: PhantomData })
     }
 }
 
@@ -230,6 +232,11 @@ impl<T, C> ConsumerBuilder<T, C> {
 ///
 /// A message with an expired lease is never delivered, even after a process pause or network stall.
 /// Prefetched messages that are not taken in time are requeued ([`Consumer::lost_count`]).
+///
+/// On a partitioned queue it has a session in each partition, also in those that are added later, and divides
+/// its credit among them. Each gets at least 1. If that is more than the credit, the application still holds
+/// no more, and a surplus is released without counting an attempt. A partition that is unavailable does not
+/// stop the others. Attaching needs partition 0.
 ///
 /// Dropping the consumer stops it immediately, and the server releases its leases after the session timeout.
 /// [`Consumer::detach`] shuts down gracefully and releases them at once.
@@ -252,7 +259,8 @@ impl<T, C> ConsumerBuilder<T, C> {
 /// ```
 pub struct Consumer<T, C> {
     codec: C,
-    common: Arc<Common>,
+    group: Arc<Group>,
+    /// The supervisor.
     task: JoinHandle<()>,
     of: PhantomData<fn() -> T>,
 }
@@ -271,19 +279,28 @@ impl<T, C: Codec<T>> Consumer<T, C> {
 
     /// Returns a prefetched delivery, if there is one, without waiting.
     pub fn try_next(&mut self) -> Option<Result<Delivery<T>, ReceiveError>> {
-        let (delivery, dropped) = self.common.shared.pop();
-        self.give_back(dropped);
-        Some(self.decode(delivery?))
+        self.group.pop().map(|taken| self.decode(taken))
+    }
+
+    /// [`Consumer::next`] from one partition.
+    pub(crate) async fn next_in(&mut self, partition: u32) -> Option<Result<Delivery<T>, ReceiveError>> {
+        std::future::poll_fn(|cx| self.poll_in(cx, Some(partition))).await
     }
 
     fn poll(&self, cx: &mut Context<'_>) -> Poll<Option<Result<Delivery<T>, ReceiveError>>> {
-        let (next, dropped) = self.common.shared.poll_next(cx);
-        self.give_back(dropped);
-        next.map(|next| next.map(|next| self.decode(next?)))
+        self.poll_in(cx, None)
     }
 
-    fn decode(&self, delivery: v1::Delivery) -> Result<Delivery<T>, ReceiveError> {
-        let raw = self.raw(delivery)?;
+    fn poll_in(
+        &self,
+        cx: &mut Context<'_>,
+        only: Option<u32>,
+    ) -> Poll<Option<Result<Delivery<T>, ReceiveError>>> {
+        self.group.poll_next(cx, only).map(|next| next.map(|next| self.decode(next?)))
+    }
+
+    fn decode(&self, taken: Taken) -> Result<Delivery<T>, ReceiveError> {
+        let raw = Self::raw(taken)?;
         if !self.codec.accepts(&raw.content_type) {
             let problem =
                 format!("its content type is {:?}, not {:?}", raw.content_type, self.codec.content_type());
@@ -294,15 +311,17 @@ impl<T, C: Codec<T>> Consumer<T, C> {
             Err(problem) => Err(ReceiveError::Undecodable(Undecodable::new(raw, problem))),
         }
     }
+}
 
+impl<T, C> Consumer<T, C> {
     /// The delivery with its body as it is.
     #[expect(deprecated, reason = "it sets every field")]
-    fn raw(&self, delivery: v1::Delivery) -> Result<Delivery<Bytes>, ReceiveError> {
+    fn raw((delivery, common): Taken) -> Result<Delivery<Bytes>, ReceiveError> {
         let v1::Delivery { position, token, attempt, published_at_ms, lease_left_ms, message, redelivered } =
             delivery;
         let lease_left = Duration::from_millis(lease_left_ms);
         let of = |meta: Meta, content_type, value| {
-            let lease = Held::new(position, token, meta.key.clone(), self.common.clone());
+            let lease = Held::new(position, token, meta.key.clone(), common);
             Delivery {
                 position,
                 token,
@@ -325,91 +344,80 @@ impl<T, C: Codec<T>> Consumer<T, C> {
             }
         }
     }
-}
 
-impl<T, C> Consumer<T, C> {
     /// The subscription's lease duration.
     pub fn lease(&self) -> Duration {
-        self.common.lease
+        self.group.lease
     }
 
-    pub(crate) fn lanes(&self) -> Lanes {
-        Lanes::new(self.common.shared.clone())
+    /// Number of partitions that it consumes from; 0 if the queue has none or the client is bound to one.
+    pub fn partitions(&self) -> u32 {
+        self.group.partitions()
     }
 
     /// Extends the leases of prefetched messages that are at least half expired. If messages wait in the
     /// buffer for longer than a lease, call this several times per lease duration. A
     /// [`Worker`](crate::Worker) does so automatically.
     pub fn extend_untaken(&self) {
-        let Common { shared, commands, timeout, lease, .. } = &*self.common;
-        for (position, token) in shared.renew(*lease) {
-            let item = Item::new((position, token), How::extend(Some(*lease)), *timeout, None);
-            let _ = commands.send(Command::Settle(item)); // if it is over, there is nothing to extend
-        }
-    }
-
-    /// What was dropped since its lease was over may not be over for the server, which reckons exactly: it is
-    /// given back, so that it comes again at once and without a failure that was none.
-    fn give_back(&self, dropped: Vec<(u64, u64)>) {
-        for at in dropped {
-            // Without a task there is no session either, and it is back already or soon.
-            let _ = self.common.commands.send(Command::Settle(Item::give_back(at, self.common.timeout)));
-        }
-    }
-
-    /// What has arrived and was not taken is given back.
-    pub(crate) fn release_untaken(&mut self)
-    where
-        C: Codec<T>,
-    {
-        while let Some(next) = self.try_next() {
-            match next {
-                Ok(delivery) => delivery.settle_later(Outcome::release()),
-                Err(ReceiveError::Undecodable(broken)) => broken.take().settle_later(Outcome::release()),
-                Err(ReceiveError::Session(_)) => {}
+        for common in self.group.all() {
+            let Common { shared, commands, timeout, lease, .. } = &*common;
+            for (position, token) in shared.renew(*lease) {
+                let item = Item::new((position, token), How::extend(Some(*lease)), *timeout, None);
+                let _ = commands.send(Command::Settle(item)); // if it is over, there is nothing to extend
             }
         }
     }
 
-    /// Whether the session is currently connected to a leader.
+    /// What has arrived and was not taken is given back.
+    pub(crate) fn release_untaken(&mut self) {
+        for common in self.group.all() {
+            while let Some(taken) = common.pop() {
+                match Self::raw(taken) {
+                    Ok(delivery) => delivery.settle_later(Outcome::release()),
+                    Err(ReceiveError::Undecodable(broken)) => broken.take().settle_later(Outcome::release()),
+                    Err(ReceiveError::Session(_)) => {}
+                }
+            }
+        }
+    }
+
+    /// Whether the session is currently connected to a leader, in at least one partition.
     pub fn is_connected(&self) -> bool {
-        self.common.shared.connected()
+        self.group.is_connected()
     }
 
     /// Sets the credit (prefetch limit), capped at 65,536; 0 stops new deliveries.
     pub fn set_credit(&self, messages: u32) {
-        let _ = self.common.commands.send(Command::Credit(messages.min(CREDIT_MAX)));
+        self.group.set_credit(messages.min(CREDIT_MAX));
     }
 
     /// Switches [`ConsumerBuilder::discard_parked`] on or off, for the settles that follow.
     pub fn set_discard_parked(&self, discards: bool) {
-        let _ = self.common.commands.send(Command::Discards(discards));
+        self.group.set_discards(discards);
     }
 
     /// Sets the credit to 0 and makes the consumer [passive](ConsumerBuilder::passive). It keeps its leases.
     /// Returns when that is in force, the session has ended, or the client's timeout has passed.
     pub async fn retire(&self) {
-        let (reply, retired) = oneshot::channel();
-        let _ = self.common.commands.send(Command::Retire(reply));
-        let _ = tokio::time::timeout(self.common.timeout, retired).await;
+        self.group.retire().await;
     }
 
     /// Takes the failures of background settles recorded since they were last taken. Does not wait for
     /// pending settles.
     pub fn failures(&self) -> Vec<FailedSettle> {
-        self.common.shared.take_failures()
+        self.group.all().iter().flat_map(|common| common.shared.take_failures()).collect()
     }
 
     /// Number of messages successfully settled so far: acknowledged, retried, released or parked.
     pub fn settled_count(&self) -> u64 {
-        self.common.shared.settled_count()
+        self.group.sum(Shared::settled_count)
     }
 
     /// Number of prefetched messages skipped because their lease had expired by the local clock, or because
     /// they followed such a message in order. This happens after a long pause or disconnect, or when the
     /// application consumes too slowly. The messages are redelivered to this or another consumer.
     pub fn lost_count(&self) -> u64 {
-        self.common.shared.lost_count()
+        self.group.sum(Shared::lost_count)
     }
 
     /// Waits for all pending settles, then returns the failures of background settles since the last call. At
@@ -418,9 +426,11 @@ impl<T, C> Consumer<T, C> {
     /// # Errors
     /// [`Error::Closed`] if the consumer has ended.
     pub async fn settled(&self) -> Result<Vec<FailedSettle>, Error> {
-        let (reply, settled) = oneshot::channel();
-        let told = self.common.commands.send(Command::Settled(reply)).is_ok() && settled.await.is_ok();
-        let failures = self.common.shared.take_failures();
+        let mut told = true;
+        for settled in self.group.ask(Command::Settled) {
+            told &= settled.await.is_ok();
+        }
+        let failures = self.failures();
         if told || !failures.is_empty() { Ok(failures) } else { Err(Error::Closed("consumer")) }
     }
 
@@ -430,11 +440,7 @@ impl<T, C> Consumer<T, C> {
     /// [`Error::NoLeader`] if the request could not be sent to a leader in time; [`Error::Unknown`] if it was
     /// sent but got no response. The leases are then released by the session timeout at the latest.
     pub async fn detach(self) -> Result<(), Error> {
-        let (reply, detached) = oneshot::channel();
-        let deadline = Instant::now() + self.common.timeout;
-        let gone = || Error::Closed("consumer");
-        self.common.commands.send(Command::Detach { reply, deadline }).map_err(|_| gone())?;
-        detached.await.unwrap_or_else(|_| Err(gone()))
+        self.group.detach().await
     }
 }
 
@@ -449,5 +455,6 @@ impl<T, C: Codec<T> + Unpin> Stream for Consumer<T, C> {
 impl<T, C> Drop for Consumer<T, C> {
     fn drop(&mut self) {
         self.task.abort();
+        self.group.abort();
     }
 }

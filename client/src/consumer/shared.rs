@@ -1,6 +1,7 @@
 //! State shared by the consumer task and the application: prefetched deliveries and held lease tokens.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -17,7 +18,9 @@ use super::buffer::{Hold, Returned, State, Waiting};
 use super::lease_clock::{Due, LeaseClock};
 use super::outcome::FailedSettle;
 use super::resent::Resent;
+use super::signal::Signal;
 use crate::error::Error;
+use crate::partitioned::Load;
 
 /// Failures that are kept until somebody asks for them.
 const FAILURES_MAX: usize = 65_536;
@@ -29,6 +32,8 @@ const NEWS_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Place {
     pub(crate) queue: String,
     pub(crate) subscription: String,
+    /// Set later if an unpartitioned queue gets partitions.
+    pub(crate) partition: OnceLock<u32>,
 }
 
 /// See the module. Bounded by the credit: the server sends no more than that.
@@ -38,6 +43,7 @@ pub(super) struct Shared {
     state: Mutex<State>,
     waker: AtomicWaker,
     room: Notify,
+    pub(super) signal: Arc<Signal>,
 }
 
 /// The key alone; the rest of a message is passed over.
@@ -60,8 +66,35 @@ impl Shared {
         shared
     }
 
-    pub(super) fn of(place: Place) -> Self {
-        Self { place, ..Self::default() }
+    pub(super) fn of(place: Place, signal: Arc<Signal>) -> Self {
+        Self { place, signal, ..Self::default() }
+    }
+
+    fn wake(&self) {
+        self.waker.wake();
+        self.signal.load_changed();
+    }
+
+    pub(super) fn load(&self, now: Instant) -> Load {
+        self.state.lock().load(now)
+    }
+
+    /// Empties the buffer. Returns what is to be given back.
+    pub(super) fn drop_untaken(&self) -> Dropped {
+        let mut state = self.state.lock();
+        state.drop_untaken();
+        std::mem::take(&mut state.dropped)
+    }
+
+    /// Whether it was ever attached.
+    pub(super) fn has_begun(&self) -> bool {
+        self.state.lock().lease_clock.is_some()
+    }
+
+    /// The error with which the session has ended, unless the application has had it.
+    pub(super) fn fatal(&self) -> Option<Error> {
+        let state = self.state.lock();
+        state.error.clone().filter(|_| state.ended)
     }
 
     /// The next delivery.
@@ -134,7 +167,7 @@ impl Shared {
     /// The lane's next message may be handed out.
     pub(super) fn vacate(&self, lane: &Bytes) {
         self.state.lock().busy.remove(lane);
-        self.waker.wake();
+        self.wake();
     }
 
     /// Returns when the application's lease is lost, or was let go.
@@ -225,7 +258,7 @@ impl Shared {
             }
         }
         drop(guard);
-        self.waker.wake();
+        self.wake();
     }
 
     /// The server said what time it was when it answered what had been asked at that moment.
@@ -248,7 +281,7 @@ impl Shared {
     /// Who waits for a message looks again, if one may have become free by nothing but time.
     pub(super) fn nudge(&self) {
         if self.state.lock().is_overdue() {
-            self.waker.wake();
+            self.wake();
         }
     }
 
@@ -265,7 +298,7 @@ impl Shared {
             false => !tokens.contains(&delivery.token),
         });
         drop(state);
-        self.waker.wake(); // what it held up may be free
+        self.wake(); // what it held up may be free
     }
 
     /// Removes what went back with a message of our own. New leases of the same messages may be here already.
@@ -298,7 +331,7 @@ impl Shared {
         let was_returned = state.returned.remove(&token).is_some();
         drop(state);
         if was_returned {
-            self.waker.wake();
+            self.wake();
         }
     }
 
@@ -351,7 +384,14 @@ impl Shared {
 
     /// A transaction has settled the lease.
     pub(super) fn committed(&self, token: u64) {
-        self.state.lock().resent.commit(token);
+        let mut state = self.state.lock();
+        state.resent.commit(token);
+        if self.place.partition.get().is_some()
+            && let Some(lease) = state.held.get_mut(&token)
+        {
+            lease.is_committed = true;
+            self.signal.load_changed();
+        }
     }
 
     pub(super) fn connected(&self) -> bool {
@@ -373,6 +413,7 @@ impl Shared {
             state.held.remove(&token);
             state.again.remove(&token);
         }
+        self.signal.load_changed();
     }
 
     pub(super) fn failed(&self, position: u64, token: u64, error: Error) {
@@ -402,7 +443,7 @@ impl Shared {
     /// Tells `next` about trouble that goes on.
     pub(super) fn trouble(&self, error: Error) {
         self.state.lock().error = Some(error);
-        self.waker.wake();
+        self.wake();
     }
 
     /// No delivery comes any more, and no lease is kept.
@@ -414,7 +455,7 @@ impl Shared {
         state.connected = false;
         state.error = error;
         drop(state);
-        self.waker.wake();
+        self.wake();
     }
 }
 

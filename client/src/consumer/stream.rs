@@ -31,14 +31,17 @@ pub(super) struct Stream {
 }
 
 /// Attaches streams of one session.
+#[derive(Clone)]
 pub(super) struct Opener {
     pub(super) router: Arc<Router>,
     pub(super) attach: v1::Attach,
+    /// It is for a partition that the consumer has added to its first one.
+    pub(super) is_added: bool,
 }
 
 impl Opener {
     pub(super) fn new(router: Arc<Router>, attach: v1::Attach) -> Self {
-        Self { router, attach }
+        Self { router, attach, is_added: false }
     }
 
     pub(super) fn mode(&self) -> (i32, bool) {

@@ -42,6 +42,11 @@ impl Undecodable {
         self.raw.position
     }
 
+    /// See [`Delivery::partition`].
+    pub fn partition(&self) -> Option<u32> {
+        self.raw.partition()
+    }
+
     /// Attempt number: 1 for the first delivery, plus one for every failure.
     pub fn attempt(&self) -> u32 {
         self.raw.attempt

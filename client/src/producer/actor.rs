@@ -21,8 +21,9 @@ use super::stream::{Opener, Stream};
 use crate::backoff::Backoff;
 use crate::error::{Error, Reason};
 use crate::inbox::close_and_take;
+use crate::partitioned::lacks_definition;
 use crate::silence::{SILENCE, Silence};
-use crate::status::{Verdict, judge, judge_refusal, refusal};
+use crate::status::{Verdict, in_transit, judge, judge_refusal, refusal};
 
 /// Deadlines and silence are looked at this often.
 const TICK: Duration = Duration::from_millis(100);
@@ -46,6 +47,8 @@ enum End {
     Reopen {
         pause: bool,
     },
+    /// The same, after asking partition 0 whether the queue exists.
+    NoQueue,
     Fatal(Error),
     Closed,
 }
@@ -64,6 +67,10 @@ pub(super) struct Actor {
     ends_with_refusal: bool,
     /// Why the last batch that has to be sent again was refused.
     obstacle: Option<String>,
+    /// The server's last word, if that was that stored messages have not reached their partition.
+    transit: Option<Error>,
+    /// The queue is missing because it is gone, not because its definition is still on its way.
+    is_gone: bool,
     backoff: Backoff,
 }
 
@@ -88,21 +95,34 @@ impl Actor {
             closing: None,
             ends_with_refusal,
             obstacle: None,
+            transit: None,
+            is_gone: false,
             backoff: Backoff::new(),
         }
     }
 
     /// Runs until the session is closed or fails; dropping the handle aborts it.
     // No async function, so that the actor is compiled here, and not in every program with a session.
-    pub(super) fn start(self, stream: Stream) -> JoinHandle<()> {
+    pub(super) fn start(self, stream: Option<Stream>) -> JoinHandle<()> {
         tokio::spawn(self.run(stream))
     }
 
-    async fn run(mut self, mut stream: Stream) {
+    async fn run(mut self, stream: Option<Stream>) {
+        let mut stream = match stream {
+            Some(stream) => stream,
+            None => match Box::pin(self.reopen()).await {
+                Ok(stream) => stream,
+                Err(error) => return self.fail(&error).await,
+            },
+        };
         self.opener.resume(&stream.opened);
         loop {
             let pause = match self.drive(stream).await {
                 End::Reopen { pause } => pause,
+                End::NoQueue => {
+                    self.is_gone = Box::pin(self.opener.is_gone(&self.queue)).await;
+                    !self.is_gone
+                }
                 End::Fatal(error) => return self.fail(&error).await,
                 End::Closed => return self.fail(&Error::Closed("producer")).await,
             };
@@ -242,7 +262,7 @@ impl Actor {
             Some(Response::Receipt(receipt)) => {
                 let freed = self.ledger.confirm(&receipt).ok_or_else(|| mismatch("a receipt"))?;
                 self.backoff.reset();
-                self.obstacle = None;
+                (self.obstacle, self.transit, self.is_gone) = (None, None, false);
                 self.free(freed);
                 Ok(false)
             }
@@ -253,7 +273,11 @@ impl Actor {
 
     fn refused(&mut self, refused: v1::PublishRefused) -> Result<bool, End> {
         let (first_seq, count) = (refused.first_seq, u64::from(refused.count));
-        match judge_refusal(refusal(refused.refusal)) {
+        let refusal = refusal(refused.refusal);
+        if refusal.reason == Reason::InTransit {
+            self.transit = Some(Error::Refused(refusal.clone()));
+        }
+        match judge_refusal(refusal) {
             Verdict::Certain(error) => match error.reason() {
                 Some(Reason::SequenceGap) => {
                     self.ledger.gap(first_seq);
@@ -267,6 +291,9 @@ impl Actor {
                 _ if self.ledger.is_stored(first_seq) => {
                     self.obstacle = Some(format!("the leader returned: {error}"));
                     Err(if error.retryable() { End::Reopen { pause: true } } else { End::Fatal(error) })
+                }
+                Some(Reason::UnknownQueue) if self.opener.added.is_some() && !self.is_gone => {
+                    Err(End::NoQueue)
                 }
                 Some(Reason::Invalid) if count > 1 => {
                     self.ledger.part(first_seq, count).ok_or_else(|| mismatch("a rejection"))?;
@@ -286,7 +313,11 @@ impl Actor {
     }
 
     /// The stream is over: what next?
-    fn ended(&self, stream: &Stream, response: &Result<Option<v1::PublishResponse>, Status>) -> End {
+    fn ended(&mut self, stream: &Stream, response: &Result<Option<v1::PublishResponse>, Status>) -> End {
+        if let Some(transit) = response.as_ref().err().and_then(in_transit) {
+            self.transit = Some(transit);
+            return End::Reopen { pause: true };
+        }
         let router = &self.opener.router;
         match response {
             Ok(_) => {
@@ -359,6 +390,7 @@ impl Actor {
 
     /// Opens the session again, however long it takes while nothing is overdue.
     async fn reopen(&mut self) -> Result<Stream, Error> {
+        let is_new = self.opener.added.is_some() && self.ledger.confirmed() == 0;
         let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -384,6 +416,10 @@ impl Actor {
                 Err(error @ (Error::NoLeader { .. } | Error::OutOfTime { .. })) => {
                     tracing::warn!(%error, "producer is disconnected; retrying");
                 }
+                // A node may not have heard of a new partition yet.
+                Err(error) if is_new && lacks_definition(&error) && !self.ledger.is_empty() => {
+                    tokio::time::sleep(self.backoff.wait(self.opener.router.random())).await;
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -405,6 +441,10 @@ impl Actor {
         self.shared.bytes.close();
         close_and_take(&mut self.inbox, &mut self.taken).await;
         self.absorb();
+        if let Some(transit) = self.transit.take().filter(|_| error.is_out_of_time() || error.is_no_leader())
+        {
+            self.ledger.fail_sent(&transit);
+        }
         self.ledger.fail(error);
         if let Some(closing) = self.closing.take() {
             closing.fail(error);

@@ -315,6 +315,13 @@ impl Ledger {
         Some(taken)
     }
 
+    /// Ends what was sent as unknown, with this cause.
+    pub(super) fn fail_sent(&mut self, cause: &Error) {
+        while let Some(batch) = self.batches.pop_front_if(|batch| batch.ever_sent) {
+            batch.items.into_iter().for_each(|item| drop(item.reply.send(Err(cause.clone().unknown()))));
+        }
+    }
+
     /// Ends everything: what was sent is unknown, unless the error says that it is not stored; what was not
     /// sent ends with `error` itself.
     pub(super) fn fail(&mut self, error: &Error) {

@@ -4,6 +4,7 @@ mod actor;
 mod close;
 mod ledger;
 mod receipt;
+mod sessions;
 mod shared;
 mod stream;
 
@@ -13,8 +14,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_terms::limits::{BODY_BYTES_MAX, PRODUCER_WINDOW_MAX, PUBLISH_MESSAGES_MAX, REQUEST_BYTES_MAX};
-use tokio::sync::{Semaphore, mpsc, oneshot};
-use tokio::task::JoinHandle;
+use quorate_terms::partitions::PARTITIONS_MAX;
+use tokio::sync::oneshot;
 use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 use tracing::Instrument as _;
@@ -28,9 +29,9 @@ use crate::router::Failed;
 use crate::settings::millis;
 use crate::trace::Tracer;
 
-use actor::{Actor, Command};
-use ledger::{Cutting, Item, Ledger};
-use shared::Shared;
+use actor::Command;
+use ledger::{Cutting, Item};
+use sessions::{Session, Sessions, Settings};
 
 pub use receipt::{Pending, Receipt};
 
@@ -176,30 +177,25 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
     pub async fn open(self) -> Result<Producer<T, C>, Error> {
         self.check()?;
         let Core { calls, tracer, .. } = self.core;
+        let is_named = self.session.is_some();
         let session = self.session.unwrap_or_else(|| random::name(calls.router.random()));
-        let opener = stream::Opener::new(&calls, session.clone(), millis("ttl", self.ttl)?);
-        let opening = opener.open(calls.deadline()).await;
-        let stream = opening.map_err(Failed::of_change)?;
-        let last_seq = stream.opened.last_seq;
+        let ttl_ms = millis("ttl", self.ttl)?;
+        let opener = stream::Opener::new(&calls, session.clone(), ttl_ms, self.queue.clone());
+        let stream = opener.open(calls.deadline()).await.map_err(Failed::of_change)?;
+        let (last_seq, partitions) = (stream.opened.last_seq, stream.opened.partitions.min(PARTITIONS_MAX));
         let window_bytes = u32::try_from(self.window_bytes).unwrap_or(u32::MAX);
-        let shared = Arc::new(Shared {
-            messages: Semaphore::new(self.window as usize),
-            bytes: Semaphore::new(window_bytes as usize),
-            failed: Mutex::new(None),
-        });
-        #[expect(clippy::disallowed_methods, reason = "the window bounds the messages")]
-        let (commands, inbox) = mpsc::unbounded_channel();
         let cutting = Cutting {
             messages: self.batch_messages,
             bytes: self.batch_bytes,
             linger: self.linger,
             window: (self.window as usize, window_bytes as usize),
         };
-        let ledger = Ledger::new(last_seq, cutting);
-        let queue: Arc<str> = self.queue.as_str().into();
-        let ends = (calls.timeout, self.ends_with_refusal);
-        let actor = Actor::new(opener, self.queue, ledger, inbox, shared.clone(), ends);
-        let task = actor.start(stream);
+        let (queue, timeout) = (self.queue.as_str().into(), calls.timeout);
+        // A stored prefix can be promised only by a single session.
+        let is_direct = partitions > 1 && !is_named && !self.ends_with_refusal && calls.bound().is_none();
+        let (name, ends_with_refusal) = (session.clone(), self.ends_with_refusal);
+        let settings = Settings { calls, queue: self.queue, name, ttl_ms, cutting, ends_with_refusal };
+        let sessions = Sessions::new(settings, (opener, stream), is_direct);
         Ok(Producer {
             encoder: Mutex::new(Encoder::new(self.codec.content_type())),
             codec: self.codec,
@@ -207,12 +203,10 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
             tracer,
             session,
             last_seq,
-            timeout: calls.timeout,
-            window: self.window,
+            partitions,
+            timeout,
             window_bytes,
-            shared,
-            commands,
-            task,
+            sessions,
             of: PhantomData,
         })
     }
@@ -226,6 +220,11 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
 /// so no message is stored after a gap. The producer also fails if the receipt for a stored message cannot be
 /// recovered because its queue was deleted. Reopen the session by name to find out how many messages were
 /// stored.
+///
+/// On a partitioned queue all of this holds for each partition, which has its own session and window. If one
+/// fails, the others go on. A named session, or one that ends with a refusal, instead sends everything
+/// through partition 0, which is slower. If the queue gains partitions, the server relays what belongs
+/// elsewhere; open a new producer to send it directly again.
 ///
 /// Dropping the producer stops it immediately and leaves the session to expire on the server.
 /// [`Producer::close`] shuts down gracefully.
@@ -247,12 +246,10 @@ pub struct Producer<T, C> {
     encoder: Mutex<Encoder>,
     session: String,
     last_seq: u64,
+    partitions: u32,
     timeout: Duration,
-    window: u32,
     window_bytes: u32,
-    shared: Arc<Shared>,
-    commands: mpsc::UnboundedSender<Command>,
-    task: JoinHandle<()>,
+    sessions: Sessions,
     of: PhantomData<fn() -> T>,
 }
 
@@ -298,6 +295,8 @@ impl<T, C: Codec<T>> Producer<T, C> {
             context.put_into(&mut message.meta);
         }
         let body = self.codec.encode(&message.value).map_err(Error::Encode)?;
+        let (Session { shared, commands, .. }, partition) =
+            self.sessions.choose(&message.meta, self.partitions);
         let message = self.encoder.lock().encode(message.meta, body);
         if message.len() > REQUEST_BYTES_MAX {
             let problem =
@@ -305,18 +304,18 @@ impl<T, C: Codec<T>> Producer<T, C> {
             return Err(Error::Encode(problem));
         }
         let bytes = ledger::bytes(&message);
-        let closed = |_| self.shared.failure();
+        let closed = |_| shared.failure();
         let share = u32::try_from(bytes).unwrap_or(u32::MAX).min(self.window_bytes);
-        let room = self.shared.messages.acquire().await.map_err(closed)?;
+        let room = shared.messages.acquire().await.map_err(closed)?;
         // A batch ends where the runtime makes the sender yield. So a message counts once against its budget.
-        let room_bytes = unconstrained(self.shared.bytes.acquire_many(share)).await.map_err(closed)?;
+        let room_bytes = unconstrained(shared.bytes.acquire_many(share)).await.map_err(closed)?;
         let (reply, receipt) = oneshot::channel();
         let handed_in = Instant::now();
         let item = Item { message, share, handed_in, deadline: handed_in + self.timeout, reply };
-        self.commands.send(Command::Send(item)).map_err(|_| self.shared.failure())?;
+        commands.send(Command::Send(item)).map_err(|_| shared.failure())?;
         room.forget();
         room_bytes.forget();
-        Ok(Pending { receipt })
+        Ok(Pending { receipt, partition })
     }
 }
 
@@ -331,16 +330,18 @@ impl<T, C> Producer<T, C> {
         self.last_seq
     }
 
+    /// Number of partitions that the queue had when this producer was opened; 0 if it had none.
+    pub fn partitions(&self) -> u32 {
+        self.partitions
+    }
+
     /// Waits until every message sent so far is confirmed or has failed.
     ///
     /// # Errors
     /// The error with which the producer failed. The rejection of an individual message is reported only by
     /// its [`Pending`].
     pub async fn flush(&self) -> Result<(), Error> {
-        let _ = self.commands.send(Command::Flush); // if it is over, the window says why
-        // The semaphore is fair: the whole window becomes free when all that came before has been answered.
-        let all = self.shared.messages.acquire_many(self.window).await;
-        all.map(drop).map_err(|_| self.shared.failure())
+        self.sessions.flush().await
     }
 
     /// Flushes, then ends the session on the server and frees its name.
@@ -351,16 +352,12 @@ impl<T, C> Producer<T, C> {
     /// sent but got no response. In the last two cases all messages have been flushed and the session expires
     /// on its own.
     pub async fn close(self) -> Result<(), Error> {
-        self.flush().await?;
-        let (reply, closed) = oneshot::channel();
-        let deadline = Instant::now() + self.timeout;
-        self.commands.send(Command::Close { reply, deadline }).map_err(|_| self.shared.failure())?;
-        closed.await.unwrap_or_else(|_| Err(self.shared.failure()))
+        self.sessions.close().await
     }
 }
 
 impl<T, C> Drop for Producer<T, C> {
     fn drop(&mut self) {
-        self.task.abort();
+        self.sessions.abort();
     }
 }

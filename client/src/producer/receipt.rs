@@ -21,7 +21,7 @@ use crate::error::Error;
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
-    /// Position of the message in the queue.
+    /// Position of the message in the queue, or in its partition. 0 if it was relayed there from another one.
     pub position: u64,
     /// Whether the message was already stored, either by an attempt whose response was lost or under the same
     /// message id.
@@ -42,6 +42,15 @@ pub struct Receipt {
 #[derive(Debug)]
 pub struct Pending {
     pub(super) receipt: oneshot::Receiver<Result<Receipt, Error>>,
+    pub(super) partition: Option<u32>,
+}
+
+impl Pending {
+    /// The message's partition, by the count that the queue had when the producer was opened. `None` if it
+    /// had none, or if the server chooses one.
+    pub fn partition(&self) -> Option<u32> {
+        self.partition
+    }
 }
 
 impl Future for Pending {

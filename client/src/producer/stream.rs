@@ -7,6 +7,7 @@ use quorate_proto::v1;
 use quorate_proto::v1::producer_client::ProducerClient;
 use quorate_proto::v1::publish_request::Request;
 use quorate_proto::v1::publish_response::Response;
+use quorate_terms::partitions::bind;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
@@ -14,6 +15,7 @@ use tonic::{Status, Streaming};
 
 use crate::calls::Caller;
 use crate::connect::{Channel, MESSAGE_BYTES_MAX};
+use crate::partitioned::{RECOUNT_TIMEOUT, count, lacks_definition};
 use crate::router::{Failed, Leader};
 use crate::routes::Router;
 
@@ -36,16 +38,33 @@ pub(super) struct Stream {
 pub(super) struct Opener {
     pub(super) router: Arc<Router>,
     request: v1::OpenProducer,
+    /// The producer's own caller and the partition, if this session was added to its first one.
+    pub(super) added: Option<(Caller, u32)>,
 }
 
 impl Opener {
-    pub(super) fn new(calls: &Caller, session: String, ttl_ms: u64) -> Self {
+    pub(super) fn new(calls: &Caller, session: String, ttl_ms: u64, queue: String) -> Self {
         let router = calls.router.clone();
         let mut holder = vec![0; HOLDER_BYTES];
         router.random().fill(&mut holder);
         let namespace = calls.namespace();
-        let request = v1::OpenProducer { namespace, session, ttl_ms, holder: holder.into(), resume: 0 };
-        Self { router, request }
+        let holder = holder.into();
+        let request = v1::OpenProducer { namespace, session, ttl_ms, holder, resume: 0, queue };
+        Self { router, request, added: None }
+    }
+
+    /// Names partition 0 from now on, so that messages without a key stay there.
+    pub(super) fn bind_to_first(&mut self) {
+        self.request.namespace = bind(&self.request.namespace, 0);
+    }
+
+    /// Whether partition 0 says that the queue does not exist in this partition.
+    pub(super) async fn is_gone(&self, queue: &str) -> bool {
+        let Some((calls, partition)) = &self.added else { return true };
+        match count(calls, queue, Instant::now() + RECOUNT_TIMEOUT).await {
+            Ok(partitions) => partitions <= *partition,
+            Err(error) => lacks_definition(&error),
+        }
     }
 
     /// How long the session is remembered without use.

@@ -91,7 +91,7 @@ impl ShardRouter {
     /// As [`Self::moved_from`], for a stream on which nothing is due: a `current` that still answers is
     /// kept, whatever others may believe.
     pub(crate) async fn gone_from(&self, current: &Leader) -> bool {
-        let link = (current.shard, current.address.clone(), current.channel_made);
+        let link = (current.lane.0, current.address.clone(), current.channel_made);
         if self
             .known
             .lock()

@@ -7,7 +7,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::OptionFuture;
+use futures::future::{OptionFuture, TryFutureExt as _};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use parking_lot::Mutex;
 use quorate_proto::v1;
@@ -23,7 +23,7 @@ use crate::credentials::Credentials;
 use crate::error::{EndpointAnswer, Error, Reason};
 use crate::random::Random;
 use crate::redirects::Redirects;
-use crate::status::{Verdict, judge};
+use crate::status::{Verdict, in_transit, judge};
 
 /// An attempt that takes longer is given up and made elsewhere: a node that hangs must not use up a whole
 /// call. Each time it happens the next attempt gets twice as long, since a cluster may just be slow.
@@ -41,6 +41,7 @@ const HOPS_MAX: u32 = 2;
 pub(crate) struct ShardRouter {
     connector: Arc<dyn Connector>,
     headers: Headers,
+    lane: Lane,
     random: Arc<dyn Random>,
     known: Mutex<Known>,
 }
@@ -62,6 +63,9 @@ struct Known {
 /// A channel, and when it was made.
 type Made = (Channel, Instant);
 
+/// Identifies a router: its shard, and its number among those of that shard.
+pub(crate) type Lane = (u32, u32);
+
 /// Identifies a channel.
 pub(crate) type Link = (u32, Address, Instant);
 
@@ -75,7 +79,7 @@ pub(crate) struct Led<T> {
 /// A leader that answered, and on which channel: another host may have its address by now.
 #[derive(Clone)]
 pub(crate) struct Leader {
-    pub(crate) shard: u32,
+    pub(crate) lane: Lane,
     address: Address,
     channel_made: Instant,
     /// The real leader, if `address` only forwards to it.
@@ -115,14 +119,14 @@ impl ShardRouter {
             checked: None,
         };
         let headers = Headers { credentials, redirects: Redirects::default(), shard: 0 };
-        Self { connector, headers, random, known: Mutex::new(known) }
+        Self { connector, headers, lane: (0, 0), random, known: Mutex::new(known) }
     }
 
     /// A router to a shard of the same cluster.
-    pub(crate) fn sibling(&self, shard: u32, credentials: Credentials) -> Self {
+    pub(crate) fn sibling(&self, lane: Lane, credentials: Credentials) -> Self {
         let addresses = self.known.lock().addresses.clone();
         let mut sibling = Self::new(addresses, self.connector.clone(), credentials, self.random.clone());
-        sibling.headers.shard = shard;
+        (sibling.headers.shard, sibling.lane) = (lane.0, lane);
         sibling
     }
 
@@ -139,6 +143,29 @@ impl ShardRouter {
     pub(crate) async fn call<T, F, Fut>(
         &self,
         deadline: Instant,
+        patience: Duration,
+        attempt: F,
+    ) -> Result<Led<T>, Failed>
+    where
+        F: Fn(Channel, Link) -> Fut,
+        Fut: Future<Output = Result<T, Status>>,
+    {
+        let transit = Mutex::new(None);
+        let note = |status: &Status| {
+            if let Some(error) = in_transit(status) {
+                *transit.lock() = Some(Box::new(error));
+            }
+        };
+        let attempt = |channel, link| attempt(channel, link).inspect_err(note);
+        let result = self.attempts(deadline, patience, attempt).await;
+        let transit = transit.into_inner();
+        // That the request is committed says more than whatever its repetitions met.
+        result.map_err(|failed| Failed { error: transit.map_or(failed.error, |error| *error), ..failed })
+    }
+
+    async fn attempts<T, F, Fut>(
+        &self,
+        deadline: Instant,
         mut patience: Duration,
         attempt: F,
     ) -> Result<Led<T>, Failed>
@@ -146,10 +173,9 @@ impl ShardRouter {
         F: Fn(Channel, Link) -> Fut,
         Fut: Future<Output = Result<T, Status>>,
     {
-        let started = Instant::now();
-        let mut backoff = Backoff::new();
+        let (started, mut backoff) = (Instant::now(), Backoff::new());
         let (mut maybe_applied, mut hops, mut asked, mut busy) = (false, 0, 0, None);
-        let (shard, mut redirect) = (self.headers.shard, None);
+        let (lane, mut redirect) = (self.lane, None);
         loop {
             let (address, (channel, channel_made)) =
                 self.pick().map_err(|error| Failed { error, maybe_applied })?;
@@ -157,7 +183,7 @@ impl ShardRouter {
             if now >= deadline {
                 return Err(Failed { error: self.out_of_time(started, busy), maybe_applied });
             }
-            let link = (shard, address.clone(), channel_made);
+            let link = (lane.0, address.clone(), channel_made);
             let result = timeout(patience.min(deadline - now), attempt(channel, link)).await;
             if result.is_err() {
                 patience = (patience * 2).min(ATTEMPT_MAX);
@@ -174,7 +200,7 @@ impl ShardRouter {
             let verdict = match answer_of(result) {
                 Ok(value) => {
                     let behind = self.found(&address).await;
-                    return Ok(Led { value, leader: Leader { shard, address, channel_made, behind } });
+                    return Ok(Led { value, leader: Leader { lane, address, channel_made, behind } });
                 }
                 Err(verdict) => verdict,
             };
@@ -203,9 +229,7 @@ impl ShardRouter {
             // A whole round goes by without a pause: whoever is alive is found at once.
             if pause && (busy.is_some() || asked >= self.known.lock().addresses.len()) {
                 (asked, hops) = (0, 0);
-                let wait =
-                    backoff.wait(self.random()).min(deadline.saturating_duration_since(Instant::now()));
-                tokio::time::sleep(wait).await;
+                tokio::time::sleep_until(deadline.min(Instant::now() + backoff.wait(self.random()))).await;
             }
         }
     }

@@ -7,6 +7,7 @@
 mod stream;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -21,7 +22,7 @@ use crate::connect::Channel;
 use crate::error::{Error, Reason};
 use crate::random::Random;
 use crate::router::{ATTEMPT_FIRST, Link};
-use crate::status::{Verdict, judge};
+use crate::status::{Verdict, in_transit, judge};
 
 /// How long the cluster remembers the session without use, in milliseconds: longer than anybody goes on
 /// trying.
@@ -31,6 +32,9 @@ const SPAN_MAX: u64 = TRANSACTIONS_UNACKED_MAX - 96;
 /// The session is opened again so often within one attempt: each time it may have been fenced by another
 /// transaction of ours.
 const OPENINGS_MAX: usize = 4;
+/// A first attempt that may publish to another partition outlasts the server's wait of 2 s for that one.
+/// Giving up earlier would reopen the session, and so fence all its other transactions.
+const ATTEMPT_RELAYED: Duration = Duration::from_millis(2500);
 
 /// See the module. Opened when it is first used.
 #[derive(Default)]
@@ -84,6 +88,8 @@ struct Attempts {
     refused: bool,
     /// The cluster has forgotten the session, and with it what became of an attempt.
     forgotten: bool,
+    /// One of them is committed, and its messages have not all arrived.
+    in_transit: bool,
 }
 
 impl Session {
@@ -103,8 +109,11 @@ impl Session {
         };
         let attempts = Mutex::new(Attempts::default());
         let attempt = |channel, link| self.attempt((channel, link), calls, request, number.seq, &attempts);
-        match calls.router.call_linked(deadline, ATTEMPT_FIRST, attempt).await {
+        let may_relay = calls.bound().is_some() && !request.publish.is_empty();
+        let patience = if may_relay { ATTEMPT_RELAYED } else { ATTEMPT_FIRST };
+        match calls.router.call_linked(deadline, patience, attempt).await {
             Ok(led) => Ok(led.value),
+            Err(failed) if attempts.lock().in_transit => Err(failed.error.unknown()),
             Err(failed) if attempts.lock().refused => Err(failed.error),
             Err(_) if attempts.lock().forgotten => {
                 let cause = Error::Protocol("the session ended before the result was received".into());
@@ -143,7 +152,9 @@ impl Session {
         let before = attempts.lock().unanswered;
         let anew = planted(Bug::ClientTransactsAnew) && before.is_some();
         let seq = if anew { self.number().await.seq } else { seq };
-        let mut unusable = before;
+        let is_committed = attempts.lock().in_transit;
+        // A committed transaction has no attempt left to fence.
+        let mut unusable = before.filter(|_| !is_committed);
         for _ in 0..OPENINGS_MAX {
             let (producer, epoch) = self.opened(&channel, calls, unusable, before.is_some()).await?;
             if before.is_some_and(|(before, _)| before != producer) {
@@ -153,12 +164,20 @@ impl Session {
             let acked_seq = self.numbers.lock().under_way.first().map_or(seq, |first| *first) - 1;
             let request = || v1::TransactRequest { producer, epoch, seq, acked_seq, ..request.clone() };
             attempts.lock().unanswered = Some((producer, epoch));
-            let status = match self.commits.send((&channel, &link), request).await {
+            let sent = match is_committed {
+                // The commit stream answers in order, so a wait there would delay all others.
+                true => Box::pin(stream::call(&channel, request())).await,
+                false => self.commits.send((&channel, &link), request).await,
+            };
+            let status = match sent {
                 Ok(response) => return Ok(response),
                 Err(status) => status,
             };
             match judge(&status) {
-                Verdict::Again { .. } => return Err(status),
+                Verdict::Again { .. } => {
+                    attempts.lock().in_transit |= in_transit(&status).is_some();
+                    return Err(status);
+                }
                 Verdict::Elsewhere { .. } => {
                     attempts.lock().unanswered = before;
                     return Err(status);
@@ -223,6 +242,7 @@ async fn reopen(channel: &Channel, calls: &Caller, known: &Open) -> Result<Open,
         ttl_ms: TTL_MS,
         holder: known.holder.clone(),
         resume: known.producer,
+        queue: String::new(),
     };
     let opened = Box::pin(stream::client(channel).open(request)).await?.into_inner();
     Ok(Open { producer: opened.producer, epoch: opened.epoch, ..known.clone() })

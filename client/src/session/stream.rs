@@ -50,6 +50,14 @@ pub(super) fn client(channel: &Channel) -> TransactionsClient<Channel> {
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
+/// Sends a transaction as a call of its own.
+pub(super) async fn call(
+    channel: &Channel,
+    request: v1::TransactRequest,
+) -> Result<v1::TransactResponse, Status> {
+    Ok(client(channel).transact(request).await?.into_inner())
+}
+
 fn is_small(request: &v1::TransactRequest) -> bool {
     let v1::TransactRequest { require, settle, publish, put, cancel, take_parked, .. } = request;
     let published: usize = publish.iter().map(|publish| 1 + publish.messages.len()).sum();
@@ -86,7 +94,7 @@ impl Commits {
             self.replace(link, next);
         }
         // Boxed, since the future of a call is large and rarely needed.
-        Ok(Box::pin(client(channel).transact(request())).await?.into_inner())
+        Box::pin(call(channel, request())).await
     }
 
     /// A stream that is replaced ends once it has its answers.

@@ -8,6 +8,7 @@ use quorate_proto::v1;
 use crate::answers::QueueInfo;
 use crate::calls::Caller;
 use crate::error::Error;
+use crate::partitioned::read_all;
 use crate::queues::create_request;
 use crate::settings::NewQueue;
 
@@ -67,10 +68,17 @@ impl Topology {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`.
     pub async fn queue(&self, name: &str) -> Result<DeclaredQueue, Error> {
-        let request = v1::GetDeclaredQueueRequest { namespace: self.calls.namespace(), name: name.into() };
-        let v1::DeclaredQueue { queue, options, consumers, applied_index } = self.calls.read(request).await?;
-        let options = QueueOptions::from_wire(options.unwrap_or_default());
-        Ok(DeclaredQueue { info: QueueInfo::expected(queue, applied_index)?, options, consumers })
+        let request = |namespace| v1::GetDeclaredQueueRequest { namespace, name: name.into() };
+        let mut all = read_all(&self.calls, request).await?.into_iter();
+        let v1::DeclaredQueue { queue, options, mut consumers, applied_index } =
+            all.next().unwrap_or_default();
+        let mut info = QueueInfo::expected(queue, applied_index)?;
+        for other in all {
+            let stat = QueueInfo::expected(other.queue, 0)?.stat.unwrap_or_default();
+            info.stat = info.stat.map(|sum| sum.plus(stat));
+            consumers = consumers.max(other.consumers);
+        }
+        Ok(DeclaredQueue { info, options: QueueOptions::from_wire(options.unwrap_or_default()), consumers })
     }
 
     /// Restarts the time after which an unused queue expires.

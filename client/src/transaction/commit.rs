@@ -21,9 +21,16 @@ impl Transaction {
         if let Some(error) = &self.spoilt {
             return Err(error.clone());
         }
-        let done = match self.coordinated.is_empty() {
-            true => self.send(&self.parts).await?,
-            false => Box::pin(self.coordinate()).await?,
+        self.place()?;
+        let done = loop {
+            let result = match self.coordinated.is_empty() {
+                true => self.send(&self.parts).await,
+                false => Box::pin(self.coordinate()).await,
+            };
+            match result {
+                Err(error) if self.follow_raise(&error) => {}
+                result => break result?,
+            }
         };
         self.acks.iter().for_each(PendingAck::committed);
         let published = done.published.into_iter().map(|placed| {
@@ -44,7 +51,7 @@ impl Transaction {
             if only_settles && settle.iter().any(|lease| lease.report.is_some()) {
                 return without_session().await;
             }
-            match self.core.session.transact(&self.core.calls, parts).await {
+            match self.core.transact(parts).await {
                 Err(error) if only_settles && error.reason() == Some(&Reason::PermissionDenied) => {
                     without_session().await
                 }

@@ -19,6 +19,7 @@ use crate::error::{Error, Reason, Unmet};
 use crate::kv::Kv;
 use crate::message::{self, Encoder, Meta};
 use crate::message_status;
+use crate::partitioned::{cross, destination};
 use crate::subscriptions::Subscriptions;
 use crate::transaction::Transaction;
 
@@ -68,7 +69,8 @@ impl Continuation {
     }
 
     fn message(&self) -> (Meta, Bytes, String) {
-        message::decode(STANDARD.decode(&self.message).unwrap_or_default().into()).unwrap_or_default()
+        let encoded = STANDARD.decode(&self.message).unwrap_or_default();
+        message::decode_outgoing(encoded.into()).unwrap_or_default()
     }
 
     fn publish(&self, parts: &mut v1::TransactRequest, change: impl FnOnce(&mut Meta)) {
@@ -88,6 +90,7 @@ impl Transaction {
     /// Commits, and starts again while other clients change the records.
     pub(crate) async fn coordinate(&self) -> Result<v1::TransactResponse, Error> {
         let (deadline, mut longest_ms, mut checks_timers) = (self.core.calls.deadline(), 2, false);
+        self.check_timers_are_local().await?;
         loop {
             let error = match self.send(&self.resolved(checks_timers).await?).await {
                 Err(error) if Instant::now() < deadline => error,
@@ -103,6 +106,25 @@ impl Transaction {
             let pause_ms = self.core.calls.router.random().next_u64() % longest_ms;
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
         }
+    }
+
+    /// A signal cancels the waiter's timer, so that must be in the partition of the record.
+    async fn check_timers_are_local(&self) -> Result<(), Error> {
+        let here = self.core.calls.bound();
+        for Coordinated(key, step) in &self.coordinated {
+            let Step::Wait { then, .. } = step else { continue };
+            let is_local = match self.core.counts().get(&self.core.calls, &then.queue).await? {
+                0 => here.unwrap_or(0) == 0,
+                partitions => here.is_some() && here == destination(&then.message().0, partitions),
+            };
+            if !is_local {
+                return Err(cross(
+                    format!("{key:?} and its message to {:?} would not share a partition", then.queue),
+                    "wait and signal through a client that is bound to the partition of that message",
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// The request with the operations that follow from the current records.

@@ -2,6 +2,7 @@
 
 mod commit;
 pub(crate) mod coordination;
+mod placement;
 
 use std::fmt;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use crate::queues::Which;
 pub(crate) use commit::{LENGTH_BELOW, NEVER_FITS};
 use coordination::Coordinated;
 pub use coordination::EVENT;
+use placement::Leases;
 
 /// Builder for a set of operations that [`Transaction::commit`] applies atomically.
 ///
@@ -33,6 +35,12 @@ pub use coordination::EVENT;
 /// delayed messages cancelled, parked messages removed, messages published and keys written. If a requirement
 /// fails or a lease is stale, nothing is applied, and [`crate::Refusal::unmet`] identifies the failed
 /// precondition and the actual value.
+///
+/// A transaction with a delivery of a partitioned queue runs in that delivery's partition. It may publish to
+/// any partition; those messages arrive exactly once, after the commit, and their receipts have position 0.
+/// It fails with `CROSS_PARTITION` if it has leases of two partitions. It also does if it has KV writes,
+/// requirements or cancels and its client is not bound to that partition; see
+/// `Job::local`.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Delivery, Error};
@@ -56,6 +64,7 @@ pub struct Transaction {
     pub(crate) core: Core,
     pub(crate) parts: v1::TransactRequest,
     pub(crate) acks: Vec<PendingAck>,
+    pub(crate) leases: Leases,
     /// The first value that could not be encoded.
     pub(crate) spoilt: Option<Error>,
     /// Steps that depend on what the commit reads.
@@ -153,7 +162,8 @@ impl Transaction {
     pub(crate) fn new(core: Core) -> Self {
         let namespace = core.calls.namespace();
         let parts = v1::TransactRequest { namespace, ..v1::TransactRequest::default() };
-        Self { core, parts, acks: Vec::new(), spoilt: None, coordinated: Vec::new(), forgotten: None }
+        let (acks, leases) = (Vec::new(), Leases::default());
+        Self { core, parts, acks, leases, spoilt: None, coordinated: Vec::new(), forgotten: None }
     }
 
     /// Drops the transaction on purpose. A handler that just drops a [`Job::transaction`](crate::Job) with
@@ -174,12 +184,14 @@ impl Transaction {
             return self; // made by hand: nobody has it to acknowledge
         }
         self.acks.push(delivery.pending_ack());
+        self.leases.add(delivery);
         self.ack_lease(&place.queue, &place.subscription, delivery.position, delivery.token)
     }
 
     /// Whether it acknowledges this message.
     pub(crate) fn acks<T>(&self, delivery: &Delivery<T>) -> bool {
-        self.parts.settle.iter().any(|lease| is_of(lease, delivery))
+        // Tokens repeat between partitions.
+        self.leases.admits(delivery) && self.parts.settle.iter().any(|lease| is_of(lease, delivery))
     }
 
     /// Acknowledges a message with a JSON result of at most 64 KiB, which its
@@ -196,7 +208,7 @@ impl Transaction {
 
     /// Acknowledges a message by position and lease token, without a [`Delivery`]. An empty subscription
     /// means `default`. The consumer does not learn of this acknowledgement, and may yield the message
-    /// again after a leader change; prefer [`ack`](Self::ack).
+    /// again after a leader change; prefer [`ack`](Self::ack). A partitioned queue needs a bound client.
     pub fn ack_lease(mut self, queue: &str, subscription: &str, position: u64, token: u64) -> Self {
         let (queue, subscription) = (queue.to_owned(), subscription.to_owned());
         let range = v1::SettleRange {
@@ -386,7 +398,8 @@ impl Transaction {
 
     /// Requires the delivery's lease to be still valid, without settling it. Use it for intermediate steps of
     /// a long job.
-    pub fn require_held<T>(self, delivery: &Delivery<T>) -> Self {
+    pub fn require_held<T>(mut self, delivery: &Delivery<T>) -> Self {
+        self.leases.add(delivery);
         let place = delivery.place();
         self.require(Condition::Held(v1::RequireHeld {
             queue: place.queue.clone(),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::{maybe_done, select_all};
 use quorate_terms::limits::SETTLE_MESSAGES_MAX;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::{Instant, MissedTickBehavior, timeout_at};
 use tracing::Instrument as _;
 
 use super::handle::{Again, panicked};
@@ -27,7 +27,7 @@ use crate::transaction::Transaction;
 /// [`Worker::batches`].
 ///
 /// - A batch holds one or more messages in subscription order. Each worker handles one batch at a time; run
-///   more workers for parallelism.
+///   more workers for parallelism. All messages of a batch are from one partition.
 /// - The handler's return value applies to the whole batch; see [`Handled`]. A transaction acknowledges every
 ///   message in it.
 /// - If a batch fails, its messages are handled again in batches of one, so only the faulty ones count a
@@ -92,7 +92,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Batches<T, C> {
         let (credit, pace) = (worker.credit()?, RateLimiter::new(worker.rate)?);
         let Worker { core, consumer, grace, rules, .. } = worker;
         let mut stop = std::pin::pin!(maybe_done(stop.map(drop)));
-        let Some(consumer) = attach(consumer.credit(credit), stop.as_mut()).await? else { return Ok(()) };
+        let consumer = consumer.credit(credit).credit_floor(size as u32);
+        let Some(consumer) = attach(consumer, stop.as_mut()).await? else { return Ok(()) };
         let linger = linger.min(consumer.lease() / 4);
         let mut run = Run::new(core, consumer, rules);
         let ended = run.take_batches(stop, (size, linger, pace, grace), &handler).await;
@@ -156,18 +157,18 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         size: usize,
         linger: Duration,
     ) -> Result<(), Error> {
-        let mut until = None;
+        let (mut until, mut partition) = (None, 0);
         while batch.len() < size {
-            let next = self.consumer.next();
             let next = match until {
-                None => next.await,
-                Some(until) => match tokio::time::timeout_at(until, next).await {
+                None => self.consumer.next().await,
+                Some(until) => match timeout_at(until, self.consumer.next_in(partition)).await {
                     Ok(next) => next,
                     Err(_) => return Ok(()),
                 },
             };
             if let Some(delivery) = self.arrived(next)? {
                 delivery.excuse(); // it is settled, or its lease is lost
+                partition = delivery.partition().unwrap_or(0);
                 batch.push(Arc::new(delivery));
                 until.get_or_insert_with(|| Instant::now() + linger);
             }
@@ -188,9 +189,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 "batch failed; handling its messages one at a time: {why}"
             );
         }
-        let lanes = self.consumer.lanes();
         for delivery in batch {
-            if lanes.is_lost(delivery.token) {
+            if delivery.is_lost() {
                 continue;
             }
             let mut message = Some(Again::first(delivery));

@@ -10,7 +10,7 @@ use futures::FutureExt as _;
 
 use super::handled::{CONFLICT, Handled};
 use super::rules::OnConflict;
-use crate::consumer::{Delivery, Lanes, Outcome};
+use crate::consumer::{Delivery, Outcome};
 use crate::core::Core;
 use crate::error::{Error, Reason, Unmet};
 use crate::transaction::Transaction;
@@ -44,7 +44,6 @@ impl<T> Again<T> {
 /// A message and what it takes to settle it.
 pub(super) struct Handling<T> {
     pub(super) message: Again<T>,
-    pub(super) lanes: Lanes,
     pub(super) core: Core,
     pub(super) on_conflict: OnConflict,
 }
@@ -79,7 +78,7 @@ impl<T> Handling<T> {
     /// The lease was lost while something was done for the message.
     fn lost(&self) {
         let delivery = &self.message.delivery;
-        if self.lanes.is_lost(delivery.token) {
+        if delivery.is_lost() {
             tracing::warn!("the lease was revoked; the handler was cancelled");
             return;
         }

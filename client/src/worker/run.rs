@@ -6,7 +6,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::Instrument as _;
@@ -18,7 +17,7 @@ use super::rate_limit::RateLimiter;
 use super::rules::{OnUndecodable, Rules};
 use super::timeout;
 use crate::codec::Codec;
-use crate::consumer::{Consumer, Delivery, FailedSettle, Lanes, Outcome, ReceiveError, Undecodable};
+use crate::consumer::{Consumer, Delivery, FailedSettle, Lane, Outcome, ReceiveError, Undecodable};
 use crate::core::Core;
 use crate::error::Error;
 use crate::trace::TraceContext;
@@ -56,8 +55,7 @@ pub(super) struct Run<T, C> {
 /// Handlers at work, and the lanes they occupy.
 struct Running<T> {
     tasks: JoinSet<Option<Again<T>>>,
-    occupied: HashMap<Id, Bytes>,
-    lanes: Lanes,
+    occupied: HashMap<Id, Lane>,
 }
 
 /// How a handler's task ended.
@@ -65,13 +63,13 @@ type Ended<T> = Result<(Id, Option<Again<T>>), JoinError>;
 
 impl<T> Running<T> {
     /// A handler is over. Returns its message if another is to have it, with the lane that it still occupies.
-    fn over(&mut self, ended: Ended<T>) -> Option<(Again<T>, Option<Bytes>)> {
+    fn over(&mut self, ended: Ended<T>) -> Option<(Again<T>, Option<Lane>)> {
         let (id, again) = ended.unwrap_or_else(|error| (error.id(), None));
         let lane = self.occupied.remove(&id);
         if again.is_none()
             && let Some(lane) = &lane
         {
-            self.lanes.vacate(lane);
+            lane.vacate();
         }
         again.map(|again| (again, lane))
     }
@@ -79,8 +77,7 @@ impl<T> Running<T> {
 
 impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     pub(super) fn new(core: Core, consumer: Consumer<T, C>, rules: Rules) -> Self {
-        let lanes = consumer.lanes();
-        let running = Running { tasks: JoinSet::new(), occupied: HashMap::new(), lanes };
+        let running = Running { tasks: JoinSet::new(), occupied: HashMap::new() };
         Self { core, consumer, running, rules }
     }
 
@@ -143,13 +140,13 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         H: Fn(Job<T>) -> F,
         F: Future<Output: Into<Handled>> + Send + 'static,
     {
-        let lane = self.running.lanes.occupy(&delivery.meta.key);
+        let lane = delivery.occupy();
         delivery.excuse(); // it is settled, or its lease is lost
         self.handle(Again::first(Arc::new(delivery)), lane, handler);
     }
 
     /// Runs the handler for a message, the first time or after a lost race.
-    fn handle<H, F>(&mut self, message: Again<T>, lane: Option<Bytes>, handler: &H)
+    fn handle<H, F>(&mut self, message: Again<T>, lane: Option<Lane>, handler: &H)
     where
         H: Fn(Job<T>) -> F,
         F: Future<Output: Into<Handled>> + Send + 'static,
@@ -176,6 +173,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
             "handle",
             queue = delivery.queue(),
             subscription = delivery.subscription(),
+            partition = delivery.partition(),
             position = delivery.position,
             attempt = delivery.attempt,
             trace_id = tracing::field::Empty,
@@ -194,8 +192,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 Err(panic) => resume_unwind(panic), // as if it came a moment later
             }
         });
-        let (lanes, core, rules) = (self.running.lanes.clone(), self.core.clone(), self.rules);
-        let handling = Handling { message, lanes, core, on_conflict: rules.on_conflict };
+        let (core, rules) = (self.core.clone(), self.rules);
+        let handling = Handling { message, core, on_conflict: rules.on_conflict };
         let work = timeout::within(rules.timeout, work);
         handling.run(work).instrument(span)
     }

@@ -9,4 +9,5 @@ mod otel;
 mod producer;
 mod tracing;
 mod transactions;
+mod transit;
 mod worker;

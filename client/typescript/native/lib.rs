@@ -56,6 +56,11 @@ impl Engine {
     }
 }
 
+#[napi]
+pub fn partition_of(key: &[u8], partitions: u32) -> u32 {
+    quorate_binding::partition_of(key, partitions)
+}
+
 fn value(env: &Env, reply: Reply) -> Result<Unknown<'_>> {
     if reply.is_ok && reply.data.is_empty() {
         return reply.json.into_unknown(env);

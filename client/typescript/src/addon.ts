@@ -14,6 +14,7 @@ export interface NativeEngine {
 
 interface Addon {
   Engine: new (options: string) => NativeEngine;
+  partitionOf(key: Uint8Array, partitions: number): number;
 }
 
 export function loadAddon(): Addon {

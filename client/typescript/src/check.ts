@@ -34,6 +34,10 @@ export function integer(min: number, max: number): Check<number> {
 export const u32 = integer(0, 2 ** 32 - 1);
 export const count = integer(0, Number.MAX_SAFE_INTEGER);
 
+export const PARTITIONS_MAX = 1024;
+export const partition = integer(0, PARTITIONS_MAX - 1);
+export const partitions = integer(0, PARTITIONS_MAX);
+
 export const big: Check<string> = (value, name) =>
   typeof value === 'bigint' && BigInt.asUintN(64, value) === value
     ? String(value)

@@ -1,7 +1,7 @@
 import { admin } from './admin';
 import * as check from './check';
 import { checkCodec, type Codec, json } from './codec';
-import { Engine } from './engine';
+import { Connection, Engine } from './engine';
 import { Kv } from './kv';
 import { Queue } from './queue';
 import { Schedules } from './schedules';
@@ -57,21 +57,50 @@ function warnOnConsole(message: string, error?: unknown): void {
   else console.warn('quorate: %s\n%O', message, error);
 }
 
+/** Stands in for the options of a client that shares another's connection. */
+class View {
+  constructor(
+    readonly producers: SharedProducers,
+    readonly started?: (transaction: Transaction) => void,
+  ) {}
+}
+
 /** A connection to a cluster. It connects on first use and follows the leader. Share one per process. */
 export class Client implements AsyncDisposable {
   readonly kv: Kv;
   readonly schedules: Schedules;
   readonly #engine: Engine;
   readonly #producers: SharedProducers;
+  readonly #view: View | undefined;
   #closing: Promise<void> | undefined;
 
   constructor(options?: ClientOptions) {
-    const checked = clientOptions(options);
-    const tracing = options?.openTelemetry && new Tracing(options.openTelemetry);
-    this.#engine = new Engine(checked, options?.onWarning ?? warnOnConsole, tracing);
-    this.#producers = new SharedProducers(this.#engine);
+    this.#view = options instanceof View ? options : undefined;
+    this.#producers = this.#view?.producers ?? new SharedProducers(this.#connect(options));
+    this.#engine = this.#producers.engine;
     this.kv = new Kv(this.#engine);
     this.schedules = new Schedules(this.#engine);
+  }
+
+  #connect(options?: ClientOptions): Engine {
+    const checked = clientOptions(options);
+    const tracing = options?.openTelemetry && new Tracing(options.openTelemetry);
+    const warn = options?.onWarning ?? warnOnConsole;
+    return new Engine(new Connection(checked, warn, tracing, (engine, started) => this.#on(engine, started)));
+  }
+
+  #on(engine: Engine, started: View['started']): Client {
+    return new Client(new View(this.#producers.on(engine), started) as ClientOptions);
+  }
+
+  /** A client bound to one partition. It shares this connection, and closing it does nothing. */
+  partition(partition: number): Client {
+    const engine = new Engine(this.#engine.connection, check.partition(partition, 'partition'));
+    return this.#on(engine, this.#view?.started);
+  }
+
+  get boundPartition(): number | undefined {
+    return this.#engine.partition;
   }
 
   /** Refers to a queue, which need not exist yet. The default codec is `json()`. */
@@ -85,7 +114,9 @@ export class Client implements AsyncDisposable {
   }
 
   transaction(): Transaction {
-    return new Transaction(this.#engine);
+    const transaction = new Transaction(this.#engine);
+    this.#view?.started?.(transaction);
+    return transaction;
   }
 
   /**
@@ -94,6 +125,7 @@ export class Client implements AsyncDisposable {
    */
   async close(options?: CallOptions): Promise<void> {
     const signal = check.signalOf(options);
+    if (this.#view) return;
     await abortable((this.#closing ??= this.#engine.close()), signal, () => this.#engine.destroy());
   }
 

@@ -32,7 +32,7 @@ export class Delivery<T = unknown> extends Message<T> {
     this.queue = source[0];
     this.subscription = source[1];
     this.#settler = settler;
-    this.#lease = [fields[0], fields[1]];
+    this.#lease = [fields[0], fields[1], fields[11]];
   }
 
   /** Marks the message as done. Concurrent calls are batched. */

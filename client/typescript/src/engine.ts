@@ -31,35 +31,54 @@ export class Group {
   }
 }
 
-export class Engine {
+/** What the engines of all partitions have in common. */
+export class Connection {
   readonly workers = new Group();
   readonly sessions = new Group();
-  readonly #native: NativeEngine;
-  readonly #onWarning: (message: string, error?: unknown) => void;
-  #lastId = 0;
-  #isDestroyed = false;
+  readonly native: NativeEngine;
+  lastId = 0;
+  isDestroyed = false;
 
   constructor(
     options: object,
-    onWarning: (message: string, error?: unknown) => void,
-    readonly tracing?: Tracing,
+    readonly onWarning: (message: string, error?: unknown) => void,
+    readonly tracing: Tracing | undefined,
+    /** Creates the client of `job.local()`, which passes each new transaction to `started`. */
+    readonly localClient: (engine: Engine, started: (transaction: object) => void) => object,
   ) {
     const addon = loadAddon();
     try {
-      this.#native = new addon.Engine(JSON.stringify(options));
+      this.native = new addon.Engine(JSON.stringify(options));
     } catch (error) {
       throw describe(error).startsWith('{') ? toError(JSON.parse(describe(error)) as Failure) : error;
     }
-    this.#onWarning = onWarning;
+  }
+}
+
+/** Makes the calls of a connection, in one partition if it is bound. */
+export class Engine {
+  readonly workers: Group;
+  readonly sessions: Group;
+  readonly tracing?: Tracing;
+  readonly #suffix: string;
+
+  constructor(
+    readonly connection: Connection,
+    readonly partition?: number,
+  ) {
+    this.workers = connection.workers;
+    this.sessions = connection.sessions;
+    this.tracing = connection.tracing;
+    this.#suffix = partition === undefined ? '' : `@${partition}`;
   }
 
   newId(): number {
-    return ++this.#lastId;
+    return ++this.connection.lastId;
   }
 
   warn(message: string, error?: unknown): void {
     try {
-      this.#onWarning(message, error);
+      this.connection.onWarning(message, error);
     } catch (thrown) {
       // A broken logger must not leave a message unsettled.
       process.emitWarning(`onWarning failed (${describe(thrown)}) on: ${message}`);
@@ -68,20 +87,20 @@ export class Engine {
 
   /** For operations that never wait. */
   callNow<T>(op: string, args: unknown, data?: Buffer): Reply<T> {
-    return parse(this.#native.call(op, JSON.stringify(args), data) as RawReply);
+    return parse(this.connection.native.call(op + this.#suffix, JSON.stringify(args), data) as RawReply);
   }
 
   /** The operation starts, and `data` is copied, before this returns. */
   async call<T>(op: string, args: unknown, data?: Buffer, signal?: AbortSignal): Promise<Reply<T>> {
     signal?.throwIfAborted();
-    const started = this.#native.call(op, JSON.stringify(args), data);
+    const started = this.connection.native.call(op + this.#suffix, JSON.stringify(args), data);
     if (!isPending(started)) {
       await yieldIfDue();
       return parse(started);
     }
     const reply = await abortable(started[0], signal, () => started[1].abort());
     // A read has no unknown outcome. Using `this` here also keeps the engine from being collected meanwhile.
-    if (this.#isDestroyed && (op === 'kv' || op === 'inspect')) throw closed('client');
+    if (this.connection.isDestroyed && (op === 'kv' || op === 'inspect')) throw closed('client');
     return parse(reply);
   }
 
@@ -106,7 +125,7 @@ export class Engine {
   /** Workers go first, because their handlers may still publish. */
   async close(): Promise<void> {
     const warn = (error: unknown) => {
-      if (!this.#isDestroyed) this.warn(`while closing: ${describe(error)}`, error);
+      if (!this.connection.isDestroyed) this.warn(`while closing: ${describe(error)}`, error);
     };
     for (const group of [this.workers, this.sessions]) {
       group.isClosed = true;
@@ -117,7 +136,7 @@ export class Engine {
   }
 
   destroy(): void {
-    this.#isDestroyed = true;
-    this.#native.close();
+    this.connection.isDestroyed = true;
+    this.connection.native.close();
   }
 }

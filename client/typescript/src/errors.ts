@@ -325,6 +325,26 @@ export class ShardsLaggingError extends QuorateError {
   static override readonly reason = 'SHARDS_LAGGING';
   declare readonly reason: 'SHARDS_LAGGING';
 }
+/** The call needs one partition of a partitioned queue. Make it through `client.partition(n)`. */
+export class PartitionRequiredError extends QuorateError {
+  static override readonly reason = 'PARTITION_REQUIRED';
+  declare readonly reason: 'PARTITION_REQUIRED';
+}
+/** A transaction spans partitions, or has keys beside a partitioned lease without `job.local()`. */
+export class CrossPartitionError extends QuorateError {
+  static override readonly reason = 'CROSS_PARTITION';
+  declare readonly reason: 'CROSS_PARTITION';
+}
+/** The namespace has fewer partitions than the queue needs. */
+export class TooFewPartitionsError extends QuorateError {
+  static override readonly reason = 'TOO_FEW_PARTITIONS';
+  declare readonly reason: 'TOO_FEW_PARTITIONS';
+}
+/** The request is committed, but has not reached another partition yet. */
+export class InTransitError extends QuorateError {
+  static override readonly reason = 'IN_TRANSIT';
+  declare readonly reason: 'IN_TRANSIT';
+}
 /** The node is shutting down. */
 export class ShuttingDownError extends QuorateError {
   static override readonly reason = 'SHUTTING_DOWN';

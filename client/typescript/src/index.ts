@@ -21,6 +21,7 @@ export type {
 } from './middleware';
 export { Park, Retry, type RetryOptions, Snooze } from './outcome';
 export type { ParkedMessage, ParkedOptions, Selector } from './parked';
+export { partitionOf } from './partitions';
 export { PublishError } from './producer';
 export type {
   Producer,
@@ -30,11 +31,12 @@ export type {
   PublishManyOptions,
   PublishOptions,
 } from './producer';
-export type { Queue, RequestOptions } from './queue';
+export type { Queue, RepartitionOptions, RequestOptions } from './queue';
 export type { Receipt } from './receipt';
 export type { Schedule, ScheduleOptions, Schedules } from './schedules';
 export type {
   Changes,
+  CreateQueueOptions,
   Filter,
   Forward,
   QueueChanges,

@@ -1,6 +1,7 @@
 import * as check from './check';
+import type { Client } from './client';
 import { type Codec, encodeJson } from './codec';
-import type { Engine } from './engine';
+import { Engine } from './engine';
 import { StaleLeaseError } from './errors';
 import { invalid } from './failure';
 import { type Incoming, Message, type Source } from './message';
@@ -56,6 +57,16 @@ export class Job<T = unknown> extends Message<T> {
     return transaction;
   }
 
+  /**
+   * The client bound to the job's partition, whose keys can change together with the acknowledgement. Its
+   * transactions follow the rules of `transaction`.
+   */
+  local(): Client {
+    const { connection, partition } = this.#engine;
+    const started = (it: object) => void (this.#transactions ??= []).push(it as Transaction);
+    return connection.localClient(new Engine(connection, this.partition ?? partition), started) as Client;
+  }
+
   /** A transaction that answers `Queue.request`, for the handler to return. */
   reply(answer: unknown): Transaction {
     return this.transaction().reply(this, answer);
@@ -68,7 +79,7 @@ export class Job<T = unknown> extends Message<T> {
 
   /** Reports up to 1 KiB of JSON, which `Queue.status` shows. See `keepStatus`. */
   async progress(value: unknown, options?: CallOptions): Promise<void> {
-    const args = [...this.#ids, String(this.position), encodeJson(value, 'the progress', PROGRESS_BYTES_MAX)];
+    const args = [...this.#place(), encodeJson(value, 'the progress', PROGRESS_BYTES_MAX)];
     await this.#engine.call('progress', args, undefined, check.signalOf(options));
   }
 
@@ -103,6 +114,10 @@ export class Job<T = unknown> extends Message<T> {
 
   /** @internal */
   held(): [Engine, object] {
-    return [this.#engine, { job: [...this.#ids, String(this.position)] }];
+    return [this.#engine, { job: this.#place() }];
+  }
+
+  #place(): unknown[] {
+    return [...this.#ids, String(this.position), this.partition ?? null];
   }
 }

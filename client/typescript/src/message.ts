@@ -18,6 +18,8 @@ export interface MessageOptions {
   ttl?: number;
   /** 0 to 127, the highest. The queue must have `priorities`. */
   priority?: number;
+  /** In a partitioned queue. By default the key decides, and then the id. */
+  partition?: number;
 }
 
 /** @internal */
@@ -30,6 +32,7 @@ export const messageChecks = {
   deliverAt: check.date,
   ttl: check.millis,
   priority: check.integer(0, 127),
+  partition: check.partition,
 };
 
 const messageOptions = check.shape<MessageOptions>(messageChecks);
@@ -66,6 +69,7 @@ export type Incoming = [
   subject: string,
   headers: [string, string | Span][],
   priority: number,
+  partition: number | null,
 ];
 
 /** @internal */
@@ -116,7 +120,12 @@ export abstract class Message<T = unknown> {
     return BigInt(this.#fields[0]);
   }
 
-  /** A fencing token: it increases with every lease of the subscription. */
+  /** Positions and tokens count within it. `undefined` if neither the queue nor the client has one. */
+  get partition(): number | undefined {
+    return this.#fields[11] ?? undefined;
+  }
+
+  /** A fencing token: it increases with every lease of the subscription in a partition. */
   get token(): bigint {
     return BigInt(this.#fields[1]);
   }
@@ -180,8 +189,9 @@ export abstract class Message<T = unknown> {
 
   /** @internal `console.log` does not show getters. */
   [Symbol.for('nodejs.util.inspect.custom')](): object {
-    const { position, token, attempt, id, key, subject, headers } = this;
-    const fields = { position, token, attempt, id, key, subject, headers };
+    const { partition, position, token, attempt, id, key, subject, headers } = this;
+    const place = partition === undefined ? { position } : { partition, position };
+    const fields = { ...place, token, attempt, id, key, subject, headers };
     try {
       return { value: this.#decoded(), ...fields };
     } catch {

@@ -22,7 +22,7 @@ export interface Item {
   reject(error: QuorateError): void;
 }
 
-type Published = [first: string, count: number, duplicate: boolean] | Failure;
+type Published = [first: string, count: number, duplicate: boolean, partition: number | null] | Failure;
 
 export class Outbox implements AsyncDisposable {
   /** Whether an error may have ended the session. */
@@ -131,10 +131,12 @@ export class Outbox implements AsyncDisposable {
     let next = 0;
     for (const result of results) {
       if (Array.isArray(result)) {
-        const [first, count, duplicate] = result;
+        const [first, count, duplicate, partition] = result;
         let position = BigInt(first);
-        for (let n = 0; n < count; n++)
-          items[next++]!.resolve(printable({ position: position++, duplicate }));
+        for (let n = 0; n < count; n++, position++) {
+          const receipt = partition === null ? { position, duplicate } : { position, duplicate, partition };
+          items[next++]!.resolve(printable(receipt));
+        }
       } else {
         this.#fail(items[next++]!, toError(result));
       }

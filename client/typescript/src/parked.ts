@@ -32,7 +32,7 @@ export interface ParkedMessage<T = unknown> extends StoredMessage<T> {
 
 interface Page {
   messages: { message: Incoming; with_key: boolean; failures: FailuresReply }[];
-  next: string;
+  next: object | null;
 }
 
 const position: check.Check = (value, name) =>
@@ -79,14 +79,14 @@ export async function* listParked<T>(
   options?: ParkedOptions,
 ): AsyncIterableIterator<ParkedMessage<T>> {
   const { which, data: given } = parkedOptions(options);
-  let from = '0';
+  let from: Page['next'] = null;
   do {
-    const args = [queue, options?.subscription ?? 'default', { parked: { which, from } }];
+    const args: unknown[] = [queue, options?.subscription ?? 'default', { parked: { which, from } }];
     const { value, data } = await engine.call<Page>('inspect', args, given, options?.signal);
     for (const { message, with_key: withKey, failures } of value.messages) {
       options?.signal?.throwIfAborted();
       yield Object.assign(new Unleased(message, data, codec), { withKey, failures: failuresOf(failures) });
     }
     from = value.next;
-  } while (from !== '0');
+  } while (from !== null);
 }

@@ -10,11 +10,13 @@ import { Packer } from './packer';
 import { listParked, type ParkedMessage, type ParkedOptions } from './parked';
 import { Producer, type ProducerOptions, Publisher, type PublishOptions } from './producer';
 import {
+  type CreateQueueOptions,
   newQueue,
   type QueueChanges,
   queueChanges,
   type QueueSettings,
   readSettings,
+  shards,
   type Start,
 } from './settings';
 import type { SharedProducers } from './shared-producers';
@@ -30,6 +32,18 @@ export interface RequestOptions<R> extends Omit<PublishOptions, 'ttl'> {
   validate?: (value: unknown) => R;
 }
 
+export interface RepartitionOptions extends CallOptions {
+  /** Confirms that keys move to other partitions, while their stored messages and local KV keys stay. */
+  remapKeys?: boolean;
+  /** Partitions that the namespace lacks are added on at most so many shards. Default: one for each. */
+  shards?: number;
+}
+
+const repartitionOptions = check.shape<RepartitionOptions>({
+  remapKeys: check.boolean,
+  shards,
+  signal: check.signal,
+});
 const requestOptions = check.shape({
   ...messageChecks,
   ttl: () => check.expected('the ttl of a request', 'given as its timeout'),
@@ -58,11 +72,13 @@ export class Queue<T = unknown> extends Publisher<T> {
   }
 
   /** Returns false if it already exists with these settings. */
-  async create(options?: QueueSettings & CallOptions): Promise<boolean> {
+  create(options: CreateQueueOptions): Promise<boolean>;
+  create(options?: QueueSettings & CallOptions): Promise<boolean>;
+  async create(options?: CreateQueueOptions): Promise<boolean> {
     const packer = new Packer();
-    const { subscription = {}, ...settings } = newQueue(options, 'options', packer);
+    const { subscription = {}, partitions, shards, ...settings } = newQueue(options, 'options', packer);
     return this.#admin(
-      { create_queue: { settings, subscription } },
+      { create_queue: { settings, subscription, partitions, shards } },
       { signal: options?.signal },
       packer.data,
     );
@@ -85,6 +101,18 @@ export class Queue<T = unknown> extends Publisher<T> {
   /** The settings, in the form that `create` takes. What is not set is left out. */
   settings(options?: CallOptions): Promise<QueueSettings> {
     return readSettings(this.#engine, this.name, 'default', options);
+  }
+
+  /** The number of partitions, or 0 if the queue is not partitioned. */
+  partitions(options?: CallOptions): Promise<number> {
+    return this.#admin('partitions', options);
+  }
+
+  /** Raises the number of partitions, which needs `remapKeys`. */
+  async repartition(partitions: number, options?: RepartitionOptions): Promise<void> {
+    check.integer(2, check.PARTITIONS_MAX)(partitions, 'partitions');
+    const repartition = { partitions, remap_keys: false, ...repartitionOptions(options) };
+    await this.#admin({ repartition }, { signal: options?.signal });
   }
 
   async delete(options?: CallOptions): Promise<void> {
@@ -162,7 +190,7 @@ export class Queue<T = unknown> extends Publisher<T> {
     return this.#admin({ cancel: check.nonEmpty(id, 'id') }, options);
   }
 
-  /** Yields a subscription's parked messages, oldest first. */
+  /** Yields a subscription's parked messages, by partition and then oldest first. */
   parked(options?: ParkedOptions): AsyncIterableIterator<ParkedMessage<T>> {
     return listParked(this.#engine, this.name, this.codec, options);
   }

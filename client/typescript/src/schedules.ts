@@ -46,9 +46,9 @@ interface ScheduleReply extends Pick<Schedule, 'name' | 'cron' | 'queue'> {
   problem: string | null;
 }
 
-const { key, subject, headers, ttl, priority } = messageChecks;
+const { key, subject, headers, ttl, priority, partition } = messageChecks;
 const putOptions = check.shape<ScheduleOptions>({
-  ...{ key, subject, headers, ttl, priority },
+  ...{ key, subject, headers, ttl, priority, partition },
   timeZone: check.string,
   skipMissed: check.boolean,
   signal: check.signal,
@@ -92,7 +92,8 @@ export class Schedules {
     value: V,
     options?: ScheduleOptions,
   ): Promise<Schedule<T>> {
-    if (queue?.engine !== this.#engine) check.expected('queue', 'a Queue of the same client');
+    if (queue?.engine?.connection !== this.#engine.connection)
+      check.expected('queue', 'a Queue of the same client');
     const packer = new Packer();
     // Without tracing, or every occurrence would join the trace of this call.
     const {

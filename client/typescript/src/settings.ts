@@ -22,6 +22,13 @@ export interface QueueSettings {
   traceBytes?: number;
   /** The settings of the `default` subscription. */
   subscription?: SubscriptionSettings;
+  /** 2 to 1024. Only `Queue.repartition` changes it. */
+  partitions?: number;
+}
+
+export interface CreateQueueOptions extends QueueSettings, CallOptions {
+  /** Partitions that the namespace lacks are added on at most so many shards. Default: one for each. */
+  shards?: number;
 }
 
 /** Without `untilDone`, a limit also drops unread messages. */
@@ -154,7 +161,11 @@ const queueChecks = {
   retain: shape<Retain>({ untilDone: boolean, age: millis, bytes: count, count, latestPerKey: boolean }),
   routes: check.strings,
   traceBytes: count,
+  partitions: check.partitions,
 };
+
+/** @internal */
+export const shards = check.integer(1, check.PARTITIONS_MAX);
 
 /** @internal */
 export const queueChanges = shape<QueueChanges & CallOptions>(
@@ -167,8 +178,9 @@ export const queueChanges = shape<QueueChanges & CallOptions>(
 );
 
 /** @internal */
-export const newQueue = shape<QueueSettings & CallOptions>({
+export const newQueue = shape<CreateQueueOptions>({
   ...queueChecks,
+  shards,
   subscription: shape(subscriptionChecks),
   signal: check.signal,
 });

@@ -2,7 +2,18 @@ import { diagnose } from './diagnosis';
 import type { Engine } from './engine';
 import { closed, type Failure, ignore, toError } from './failure';
 
-export type Lease = [position: string, token: string];
+export type Lease = [position: string, token: string, partition: number | null];
+
+/** Tokens repeat between partitions. */
+function keyOf(token: string, partition: number | null): string {
+  return partition === null ? token : `${token}@${partition}`;
+}
+
+interface Failed {
+  token: string;
+  partition: number | null;
+  error: Failure;
+}
 
 interface Item {
   lease: Lease;
@@ -15,7 +26,7 @@ export class Settler {
   /** The last message known to have caused an exception. */
   suspect: [Lease, error: unknown] | undefined;
   #isClosed = false;
-  /** The acknowledgements of this tick, by token. */
+  /** The acknowledgements of this tick, by token and partition. */
   #acks = new Map<string, Item>();
   readonly #calls = new Set<Promise<unknown>>();
 
@@ -27,12 +38,12 @@ export class Settler {
   settle(lease: Lease, how: unknown): Promise<void> {
     return new Promise((resolve, reject) => {
       if (this.#isClosed) throw closed('consumer');
-      const item = { lease, resolve, reject };
-      if (how !== 'ack' || this.#acks.has(lease[1])) this.flush();
+      const [key, item] = [keyOf(lease[1], lease[2]), { lease, resolve, reject }];
+      if (how !== 'ack' || this.#acks.has(key)) this.flush();
       // The addon must know of a retry before the next take, to hold back what is ordered behind it.
-      if (how !== 'ack') return this.#send(new Map([[lease[1], item]]), how);
+      if (how !== 'ack') return this.#send(new Map([[key, item]]), how);
       if (this.#acks.size === 0) process.nextTick(this.flush);
-      this.#acks.set(lease[1], item);
+      this.#acks.set(key, item);
     });
   }
 
@@ -45,9 +56,9 @@ export class Settler {
   #send(items: Map<string, Item>, how: unknown): void {
     const leases = Array.from(items.values(), (item) => item.lease);
     const call: Promise<unknown> = this.engine
-      .call<{ token: string; error: Failure }[]>('consumer.settle', [this.id, leases, how])
+      .call<Failed[]>('consumer.settle', [this.id, leases, how])
       .then(({ value: failures }) => {
-        for (const { token, error } of failures) items.get(token)?.reject(toError(error));
+        for (const it of failures) items.get(keyOf(it.token, it.partition))?.reject(toError(it.error));
         items.forEach((item) => item.resolve());
       })
       .catch((error) => items.forEach((item) => item.reject(error)))

@@ -6,15 +6,25 @@ import { Outbox } from './outbox';
 /** Beyond this, idle producers are closed, oldest first. */
 const KEPT_MAX = 256;
 
-/** The producers behind `Queue.publish`: one per queue and content type, opened on first use. */
+/** The producers behind `Queue.publish`: one per queue, content type and bound client, opened on first use. */
 export class SharedProducers {
-  readonly #open = new Map<string, Outbox>();
+  readonly #open: Map<string, Outbox>;
 
-  constructor(readonly engine: Engine) {}
+  constructor(
+    readonly engine: Engine,
+    open = new Map<string, Outbox>(),
+  ) {
+    this.#open = open;
+  }
+
+  /** The same set, for an engine that may be bound to another partition. */
+  on(engine: Engine): SharedProducers {
+    return new SharedProducers(engine, this.#open);
+  }
 
   /** Returns a function that finds the current producer. */
   of(queue: string, contentType: string): () => Outbox {
-    const key = JSON.stringify([queue, contentType]);
+    const key = JSON.stringify([queue, contentType, this.engine.partition]);
     return () => {
       this.engine.sessions.checkOpen();
       const old = this.#open.get(key);

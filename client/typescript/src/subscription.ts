@@ -21,7 +21,7 @@ export interface CreateSubscriptionOptions extends SubscriptionSettings, CallOpt
   start?: Start;
 }
 
-/** Exact counts of a subscription. */
+/** Exact counts of a subscription. Over several partitions they are sums, and the positions are `0n`. */
 export interface Stats {
   /** Unfinished messages: the sum of the next five. */
   readonly length: number;
@@ -36,6 +36,8 @@ export interface Stats {
   /** Failed attempts. */
   readonly failed: number;
   readonly expired: number;
+  /** Messages on their way to their partition, which no other count includes. */
+  readonly inTransit: number;
   /** Of the oldest unfinished message; `0n` if there is none. */
   readonly firstPosition: bigint;
   readonly lastPosition: bigint;
@@ -62,7 +64,8 @@ export interface Redriven {
   readonly continues: boolean;
 }
 
-interface StatsReply extends Omit<Stats, 'firstPosition' | 'lastPosition' | 'oldestAge'> {
+interface StatsReply extends Omit<Stats, 'firstPosition' | 'lastPosition' | 'oldestAge' | 'inTransit'> {
+  in_transit: number;
   first_position: string;
   last_position: string;
   oldest_age_ms: number;
@@ -152,7 +155,9 @@ export class Subscription {
 
   async stats(options?: CallOptions): Promise<Stats> {
     const reply = await this.#admin<StatsReply>('stats', options);
-    const { first_position: first, last_position: last, oldest_age_ms: oldestAge, ...counts } = reply;
-    return printable({ ...counts, firstPosition: BigInt(first), lastPosition: BigInt(last), oldestAge });
+    const { first_position: first, last_position: last, oldest_age_ms: oldestAge, ...rest } = reply;
+    const { in_transit: inTransit, ...counts } = rest;
+    const positions = { firstPosition: BigInt(first), lastPosition: BigInt(last) };
+    return printable({ ...counts, inTransit, ...positions, oldestAge });
   }
 }

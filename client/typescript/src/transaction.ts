@@ -163,7 +163,7 @@ export class Transaction {
   cancel<T>(queue: Queue<T>, which: bigint | string, options?: CancelOptions): this {
     return this.#add({
       cancel: {
-        queue: this.#name(queue),
+        queue: this.#here(queue),
         message: named(which),
         if_delayed: false,
         ...cancelOptions(options),
@@ -173,12 +173,12 @@ export class Transaction {
 
   /** Cancels a message in any unfinished state, and revokes its leases. Without one, the commit fails. */
   cancelUnfinished<T>(queue: Queue<T>, which: bigint | string): this {
-    return this.#add({ cancel_unfinished: { queue: this.#name(queue), message: named(which) } });
+    return this.#add({ cancel_unfinished: { queue: this.#here(queue), message: named(which) } });
   }
 
   /** Removes a parked message, for example to publish a corrected one. If it is not parked, the commit fails. */
   takeParked<T>(queue: Queue<T>, position: bigint, options?: TakeParkedOptions): this {
-    const of = { queue: this.#name(queue), subscription: '', ...inSubscription(options) };
+    const of = { queue: this.#here(queue), subscription: '', ...inSubscription(options) };
     return this.#add({ take_parked: { ...of, position: check.big(position, 'position') } });
   }
 
@@ -201,13 +201,13 @@ export class Transaction {
   /** Requires the queue's last message to have this position; `0n` if it never had one. */
   requireTail<T>(queue: Queue<T>, position: bigint): this {
     return this.#add({
-      require_tail: { queue: this.#name(queue), position: check.big(position, 'position') },
+      require_tail: { queue: this.#here(queue), position: check.big(position, 'position') },
     });
   }
 
   /** Requires a subscription to have fewer unfinished messages than `length`. */
   requireLengthBelow<T>(queue: Queue<T>, length: number, options?: LengthOptions): this {
-    const of = { queue: this.#name(queue), subscription: '', ...inSubscription(options) };
+    const of = { queue: this.#here(queue), subscription: '', ...inSubscription(options) };
     return this.#add({ require_length_below: { ...of, length: check.count(length, 'length') } });
   }
 
@@ -253,11 +253,12 @@ export class Transaction {
 
   /** @internal What is left for a worker to do. */
   handOver(engine: Engine): [finished: object, data?: Buffer] {
-    if (engine !== this.#engine) check.expected('the transaction', "of the worker's client");
+    if (engine.connection !== this.#engine.connection)
+      check.expected('the transaction', "of the worker's client");
     if (this.#state === 'committed') return [{ settle: 'ack' }];
     this.#checkOpen();
     this.#state = 'sent';
-    return [{ commit: this.#steps }, this.#packer.data];
+    return [{ commit: [this.#steps, this.#engine.partition ?? null] }, this.#packer.data];
   }
 
   #checkOpen(): void {
@@ -279,11 +280,21 @@ export class Transaction {
 
   #held(message: Message): unknown {
     const [engine, held] = message instanceof Message ? message.held() : [];
-    return engine === this.#engine ? held : check.expected('message', 'a Delivery or Job of the same client');
+    return engine?.connection === this.#engine.connection
+      ? held
+      : check.expected('message', 'a Delivery or Job of the same client');
+  }
+
+  /** The step would otherwise act on another partition than the one that its queue is bound to. */
+  #here<T>(queue: Queue<T>): string {
+    const [name, { partition }] = [this.#name(queue), queue.engine];
+    return partition === undefined || partition === this.#engine.partition
+      ? name
+      : check.expected('the transaction', `bound to partition ${partition}, like its queue`);
   }
 
   #name<T>(queue: Queue<T>): string {
-    return queue?.engine === this.#engine
+    return queue?.engine?.connection === this.#engine.connection
       ? queue.name
       : check.expected('queue', 'a Queue of the same client');
   }

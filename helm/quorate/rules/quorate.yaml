@@ -316,6 +316,16 @@ groups:
           summary: "Dead letters of queue {{ $labels.queue }} cannot be delivered"
           description: "{{ $value }} dead letters or forwarded copies of {{ $labels.queue }} in {{ $labels.job }} are waiting for their targets."
           runbook_url: docs/operations/runbooks/QuorateCopiesPending.md
+      - alert: QuorateTransitBlocked
+        expr: max by (job, namespace, shard) (quorate_transit_blocked_seconds) > 0
+        for: 5m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Shard {{ $labels.shard }} cannot relay messages to another partition"
+          description: "A partition has taken nothing from shard {{ $labels.shard }} of {{ $labels.job }} for {{ $value }} s."
+          runbook_url: docs/operations/runbooks/QuorateTransitBlocked.md
       - alert: QuorateNamespaceNearLimit
         expr: max by (job, namespace, queue_namespace, resource) (quorate_namespace_used / quorate_namespace_limit) > 0.8
         for: 5m

@@ -3,10 +3,12 @@
 
 use clap::ArgMatches;
 use quorate_client::Details;
+use quorate_terms::partitions::split;
 
 use super::Failure;
 use super::differs;
 use super::help;
+use super::partition::namespace_text;
 use super::terminal::quoted;
 
 /// Settings that stay as they were when a queue or subscription was created.
@@ -54,6 +56,13 @@ impl<'a> Typed<'a> {
 
 /// The same failure, with something to type.
 pub(super) fn adapted(mut failure: Failure, typed: &Typed<'_>) -> Failure {
+    let hidden = failure.details.get("namespace").filter(|name| split(name).1.is_some());
+    if let Some(name) = hidden {
+        let shown = namespace_text(name);
+        failure.what = failure.what.replace(&format!("{name:?}"), name).replace(name, &shown);
+    }
+    let has_partitions = typed.subcommand.first() != Some(&"namespace")
+        && typed.given.try_get_one::<u32>("partitions").is_ok_and(|count| count.is_some());
     let action = match failure.reason.as_deref() {
         // The field is none of this verb's: it is a setting of the queue.
         Some("INVALID") if typed.subcommand == ["trace"] && failure.details.get("field") == Some("trace_bytes") => {
@@ -67,6 +76,18 @@ pub(super) fn adapted(mut failure: Failure, typed: &Typed<'_>) -> Failure {
             let range = range(field, &failure.details).unwrap_or_default();
             Some(format!("correct {}{range}; {help}", typed.word_for(field)?))
         }),
+        Some("PARTITION_REQUIRED") if typed.given.try_contains_id("partition").is_ok() => {
+            let last = failure.details.get("partitions").and_then(|count| count.parse::<u32>().ok()?.checked_sub(1));
+            Some(format!("give --partition{}", last.map_or_else(String::new, |last| format!(", from 0 to {last}"))))
+        }
+        Some("PERMISSION_DENIED") if has_partitions && failure.what.contains("on the cluster") => Some(
+            "only a cluster administrator can add partitions to a namespace: ask for `quorate namespace update \
+             --partitions`, or use no more than `quorate namespace show` lists"
+                .into(),
+        ),
+        Some("UNKNOWN_NAMESPACE") if hidden.is_some() => {
+            Some("check --namespace and --partition; `quorate namespace list` shows the partitions".into())
+        }
         Some("QUEUE_EXISTS") => failure.details.get("queue").map(quoted).map(|name| match can_change(&failure.details) {
             true => format!("`quorate queue show {name}` shows its settings; change them with `quorate queue update`, or choose another name"),
             false => "choose another name, or delete the queue first: this setting is fixed when a queue is created".into(),

@@ -5,11 +5,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use futures::future::join_all;
 use quorate_client::Act;
+use quorate_terms::partitions::split;
 use serde_json::json;
 
 use super::Failure;
 use super::options::Options;
 use super::output::{Format, print_json, print_table};
+use super::partition::{labelled, namespace_text};
 use super::table::table;
 use super::units::{ms, past, rfc3339};
 
@@ -63,24 +65,36 @@ fn print(acts: Vec<(u32, Act)>, format: Format) -> Result<(), Failure> {
     if format == Format::Json {
         return acts.iter().try_for_each(|(shard, act)| {
             let Act { number, time_ms, user, token, act, namespace, subject, done } = act;
-            print_json(&json!({
-                "shard": shard,
-                "number": number,
-                "at": rfc3339(*time_ms),
-                "user": user,
-                "token": token,
-                "act": act,
-                "namespace": namespace,
-                "subject": subject,
-                "done": done,
-            }))
+            let (namespace, partition) = split(namespace);
+            print_json(&labelled(
+                partition,
+                json!({
+                    "shard": shard,
+                    "number": number,
+                    "at": rfc3339(*time_ms),
+                    "user": user,
+                    "token": token,
+                    "act": act,
+                    "namespace": namespace,
+                    "subject": subject,
+                    "done": done,
+                }),
+            ))
         });
     }
     let mut out = table(&["AT", "USER", "TOKEN", "ACT", "NAMESPACE", "SUBJECT", ""]);
     for (_, act) in acts {
         let refused = if act.done { "" } else { "refused" };
         let at = rfc3339(act.time_ms);
-        out.add_row([at, act.user, act.token, act.act, act.namespace, act.subject, refused.to_owned()]);
+        out.add_row([
+            at,
+            act.user,
+            act.token,
+            act.act,
+            namespace_text(&act.namespace),
+            act.subject,
+            refused.to_owned(),
+        ]);
     }
     print_table(&out)
 }

@@ -1,11 +1,12 @@
 //! `quorate consumers`: lists the consumers attached to a subscription.
 
-use quorate_client::ConsumerStat;
+use quorate_client::{Client, ConsumerStat};
 use serde_json::{Value, json};
 
 use super::Failure;
 use super::frame::Frame;
 use super::output::Format;
+use super::partition::{ask_each, labelled};
 use super::table::{Cell, table, verdict};
 use super::units::{age, bytes_for_people, ms};
 use super::watch::Watched;
@@ -24,28 +25,35 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
-    let subs = of.client()?.subscriptions(&of.queue);
+    let client = of.client()?;
     let look = async |frame: &mut Frame| {
-        let consumers = subs.consumers(&of.sub).await?;
-        if frame.format == Format::Json {
-            return consumers.iter().try_for_each(|consumer| frame.json(&to_json(consumer)));
-        }
+        let parts = of.parts(&client).await?;
+        let ask = async |client: &Client| client.subscriptions(&of.queue).consumers(&of.sub).await;
         let mut out = table(&["NAME", "CONNECTED", "LEASED", "CREDIT", "BYTES", "SESSION"])
+            .partitioned(&parts)
             .sparing(&["SESSION", "BYTES"]);
-        for consumer in &consumers {
-            let name = if consumer.name.is_empty() { "-" } else { &consumer.name };
-            let connected = verdict(if consumer.connected { "yes" } else { "NO" }, consumer.connected);
-            let rest = [
-                consumer.leased.to_string(),
-                consumer.credit.to_string(),
-                bytes_for_people(consumer.leased_bytes),
-                age(consumer.session_timeout),
-            ];
-            out.add_row([name.into(), connected].into_iter().chain(rest.map(Cell::from)));
+        for (part, consumers) in parts.iter().zip(ask_each(&parts, ask).await) {
+            for consumer in &consumers? {
+                match frame.format {
+                    Format::Json => frame.json(&labelled(part.number, to_json(consumer)))?,
+                    Format::Table => out.add_row_in(part, row(consumer)),
+                }
+            }
         }
-        frame.table(&out)
+        if frame.format == Format::Json { Ok(()) } else { frame.table(&out) }
     };
     of.show(look).await
+}
+
+fn row(consumer: &ConsumerStat) -> [Cell; 6] {
+    [
+        if consumer.name.is_empty() { "-" } else { &consumer.name }.into(),
+        verdict(if consumer.connected { "yes" } else { "NO" }, consumer.connected),
+        consumer.leased.to_string().into(),
+        consumer.credit.to_string().into(),
+        bytes_for_people(consumer.leased_bytes).into(),
+        age(consumer.session_timeout).into(),
+    ]
 }
 
 fn to_json(consumer: &ConsumerStat) -> Value {

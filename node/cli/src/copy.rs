@@ -10,6 +10,7 @@ use super::Failure;
 use super::excerpt::Excerpt;
 use super::options::Options;
 use super::output::{Format, print_json, print_line};
+use super::partition::OfQueue;
 use super::stop::Stop;
 use super::units::many;
 
@@ -29,6 +30,8 @@ the source still stores them.
 Running the command again resumes after the last copied message, even after a
 crash. Progress is stored in the key-value store under copy/FROM/TO, or
 copy/FROM/TO/KEY with --key. Delete that key to copy everything again.
+A partitioned queue is copied one partition after another. That key, which is in
+partition 0, holds the progress of each.
 ")]
 pub(super) struct Args {
     /// Source queue; its messages are not removed.
@@ -47,6 +50,8 @@ pub(super) struct Args {
     #[arg(long, value_name = "KEY")]
     progress: Option<String>,
     #[command(flatten)]
+    part: OfQueue,
+    #[command(flatten)]
     options: Options,
 }
 
@@ -59,7 +64,14 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     }
     let mut stop = Stop::listen()?;
     let client = args.options.client()?;
-    let mut copying = client.copy(&args.queue, &args.target).progress_key(progress_key(&args)?);
+    let progress_key = progress_key(&args)?;
+    let parts = tokio::select! {
+        biased;
+        () = stop.asked() => return Err(Failure::new("interrupted", "run the command again")),
+        parts = args.part.each(&client, &args.queue, args.excerpt.ends_at_position()) => parts?,
+    };
+    let client = if let [only] = &parts[..] { &only.client } else { &client };
+    let mut copying = client.copy(&args.queue, &args.target).progress_key(progress_key);
     if let Some(since) = args.excerpt.since {
         copying = copying.since(since);
     }
@@ -82,8 +94,17 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         Ok(false) => Err(Failure::new("interrupted", "")),
         Err(error) => Err(failure(error)),
     };
-    copying.missed().iter().filter_map(|gap| excerpt.part_of(gap)).for_each(|gap| crate::read::note(&gap));
-    let copied = copying.copied();
+    let mut gaps = copying.missed().iter().filter_map(|gap| excerpt.part_of(gap));
+    if let [only] = &parts[..] {
+        gaps.for_each(|gap| crate::read::note(only.number, &gap));
+    } else if gaps.next().is_some() {
+        eprintln!("note: some messages are no longer stored; `quorate read` lists their positions");
+    }
+    let mut copied = copying.copied();
+    if parts.iter().any(|part| part.number.is_some()) {
+        // They are sums over the partitions, and so name no message.
+        (copied.position, copied.position_before) = (0, 0);
+    }
     match ended {
         Err(failure) if copied == Copied::default() => return Err(failure),
         _ => report(copied, args.options.output)?,

@@ -2,13 +2,14 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate_client::{Client, Which};
+use quorate_client::Which;
 use serde_json::json;
 
 use super::Failure;
 use super::clock::now_ms;
 use super::options::Options;
 use super::output::{Format, print_json, print_line};
+use super::partition::{OfQueue, Part, labelled, suffix};
 use super::units::{duration, time};
 
 #[derive(clap::Subcommand)]
@@ -56,6 +57,8 @@ pub(super) struct Cancel {
     #[command(flatten)]
     message: Named,
     #[command(flatten)]
+    part: OfQueue,
+    #[command(flatten)]
     options: Options,
 }
 
@@ -83,26 +86,29 @@ pub(super) struct Reschedule {
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     delay: Option<Duration>,
     #[command(flatten)]
+    part: OfQueue,
+    #[command(flatten)]
     options: Options,
 }
 
 pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
         Cmd::Cancel(args) => {
-            args.options.client()?.queues().cancel(&args.queue, args.message.which()).await?;
-            done(&args.queue, &args.message, "cancelled", &args.options)
+            let part = args.part.bind(&args.options.client()?, &args.queue).await?;
+            part.client.queues().cancel(&args.queue, args.message.which()).await?;
+            done(&args.queue, &part, &args.message, "cancelled", &args.options)
         }
         Cmd::Reschedule(args) => {
-            let client: Client = args.options.client()?;
+            let part = args.part.bind(&args.options.client()?, &args.queue).await?;
             let now = UNIX_EPOCH + Duration::from_millis(now_ms());
             let at = args.at.unwrap_or_else(|| now + args.delay.unwrap_or_default());
-            client.queues().reschedule(&args.queue, args.message.which(), at).await?;
-            done(&args.queue, &args.message, "rescheduled", &args.options)
+            part.client.queues().reschedule(&args.queue, args.message.which(), at).await?;
+            done(&args.queue, &part, &args.message, "rescheduled", &args.options)
         }
     }
 }
 
-fn done(queue: &str, message: &Named, what: &str, options: &Options) -> Result<(), Failure> {
+fn done(queue: &str, part: &Part, message: &Named, what: &str, options: &Options) -> Result<(), Failure> {
     match options.output {
         Format::Json => {
             let mut object = json!({ "queue": queue });
@@ -111,10 +117,12 @@ fn done(queue: &str, message: &Named, what: &str, options: &Options) -> Result<(
                 Which::Id(id) => object["id"] = id.into(),
             }
             object[what] = true.into();
-            print_json(&object)
+            print_json(&labelled(part.number, object))
         }
         Format::Table => match message.which() {
-            Which::At(position) => print_line(&format!("{what} {position} of {queue}")),
+            Which::At(position) => {
+                print_line(&format!("{what} {position}{} of {queue}", suffix(part.number)))
+            }
             Which::Id(id) => print_line(&format!("{what} {id} of {queue}")),
         },
     }

@@ -23,6 +23,10 @@ pub(super) struct Excerpt {
 }
 
 impl Excerpt {
+    pub(super) fn ends_at_position(&self) -> bool {
+        matches!(self.to, Some(Last::Position(_)))
+    }
+
     /// Whether it takes this message, or is over before it: positions and times only grow.
     pub(super) fn is_over_at(&self, stored: &StoredMessage) -> bool {
         match self.to {

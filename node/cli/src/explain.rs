@@ -1,12 +1,13 @@
 //! `quorate explain`: reports why a subscription is not delivering messages, or not delivering more.
 
-use quorate_client::Obstacle;
-use serde_json::{Map, Value};
+use quorate_client::{Client, Obstacle};
+use serde_json::{Map, Value, json};
 
 use super::Failure;
 use super::frame::Frame;
 use super::json::{printable, put_bytes};
 use super::output::Format;
+use super::partition::{Part, ask_each, labelled, list_text};
 use super::units::{many, rfc3339};
 use super::watch::Watched;
 
@@ -25,24 +26,67 @@ pub(super) struct Args {
 
 pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
     let client = of.client()?;
-    let subs = client.subscriptions(&of.queue);
     let look = async |frame: &mut Frame| {
-        let obstacles = subs.explain(&of.sub).await?;
-        if frame.format == Format::Json {
-            return obstacles.iter().try_for_each(|obstacle| frame.json(&to_json(obstacle)));
+        let parts = of.parts(&client).await?;
+        let ask = async |client: &Client| {
+            let obstacles = client.subscriptions(&of.queue).explain(&of.sub).await?;
+            let in_transit = match client.bound_partition() {
+                Some(_) => client.queues().stat_with_transit(&of.queue, &of.sub).await?.1,
+                None => 0,
+            };
+            Ok((obstacles, in_transit))
+        };
+        // Each text once, with the partitions that it applies to.
+        let mut lines: Vec<(String, Vec<u32>)> = Vec::new();
+        for (part, answer) in parts.iter().zip(ask_each(&parts, ask).await) {
+            for (line, object) in findings(answer, part, &of, parts.len() > 1)? {
+                match (frame.format, object, lines.iter_mut().find(|(known, _)| *known == line)) {
+                    (Format::Json, Some(object), _) => frame.json(&labelled(part.number, object))?,
+                    (Format::Json, None, _) => {}
+                    (_, _, Some((_, partitions))) if partitions.last() != part.number.as_ref() => {
+                        partitions.extend(part.number);
+                    }
+                    _ => lines.push((line, part.number.into_iter().collect())),
+                }
+            }
         }
-        if obstacles.is_empty() {
-            return frame.line("messages are being delivered");
-        }
-        obstacles.iter().try_for_each(|obstacle| frame.line(&text(obstacle, &of)))
+        lines.iter().try_for_each(|(line, partitions)| match partitions[..] {
+            [] => frame.line(line),
+            _ => frame.line(&format!("{}: {line}", list_text(partitions))),
+        })
     };
     of.show(look).await?;
-    crate::queue::check::warn_about(&client.queues(), &of.queue).await;
+    crate::queue::check::warn_about(&client, &of.queue).await;
     Ok(())
 }
 
+/// What there is to say about one partition, as text and, for an obstacle, as JSON.
+fn findings(
+    answer: Result<(Vec<Obstacle>, u64), Failure>,
+    part: &Part,
+    of: &Watched,
+    has_others: bool,
+) -> Result<Vec<(String, Option<Value>)>, Failure> {
+    let (obstacles, in_transit) = match answer {
+        Err(failure) if has_others && failure.may_pass() => {
+            let line = "unavailable; `quorate shard list` shows the state of the shards";
+            return Ok(vec![(line.into(), Some(json!({ "kind": "unavailable" })))]);
+        }
+        answer => answer?,
+    };
+    let mut found: Vec<_> = obstacles.iter().map(|one| (text(one, part, of), Some(to_json(one)))).collect();
+    if found.is_empty() {
+        found.push(("messages are being delivered".into(), None));
+    }
+    if in_transit > 0 {
+        let line = format!("in transit to other partitions: {}", many(in_transit, "message"));
+        found.push((line, Some(json!({ "kind": "in_transit", "count": in_transit }))));
+    }
+    Ok(found)
+}
+
 /// What an obstacle is, and what helps.
-fn text(obstacle: &Obstacle, Watched { queue, sub, .. }: &Watched) -> String {
+fn text(obstacle: &Obstacle, part: &Part, Watched { queue, sub, .. }: &Watched) -> String {
     let queue = crate::terminal::quoted(queue);
     let of_sub = if sub == "default" { String::new() } else { format!(" --sub {sub}") };
     let of = |key: &[u8]| match key {
@@ -69,6 +113,7 @@ fn text(obstacle: &Obstacle, Watched { queue, sub, .. }: &Watched) -> String {
         Obstacle::NoCredit { consumers } => {
             format!("all connected consumers are at their credit (prefetch) limit: {consumers} in total")
         }
+        Obstacle::Empty if part.number.is_some() => "no unacknowledged messages".into(),
         Obstacle::Empty => "the queue is empty: this subscription has no unacknowledged messages".into(),
         Obstacle::Looking { positions } => {
             let positions = many(*positions, "position");

@@ -31,8 +31,8 @@ const HABITS: &[(&[&str], &str)] = &[
     ),
     (
         &["--partitions", "--partition"],
-        "queues have no partitions: `quorate queue create --order key` keeps the order of each key, and \
-         `quorate namespace create --partitions 1` gives a namespace a shard",
+        "`quorate queue create --partitions` sets the number of partitions; commands about messages, such as \
+         `quorate peek --partition`, can choose one",
     ),
     (
         &["--replication-factor", "--replicas"],
@@ -95,7 +95,7 @@ mod tests {
     fn each_commonly_mistaken_word_gets_a_hint() {
         for (words, wanted) in HABITS {
             for word in *words {
-                let subcommand = if word.starts_with("--") { "quorate stat q" } else { "quorate" };
+                let subcommand = if word.starts_with("--") { "quorate queue list" } else { "quorate" };
                 assert_eq!(advice(&format!("{subcommand} {word}")).as_deref(), Some(*wanted), "{word}");
             }
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_client::{Kv, KvEntry, Transaction};
+use quorate_client::{KvEntry, Transaction};
 use serde_json::{Map, Value, json};
 
 use super::Failure;
@@ -10,7 +10,8 @@ use super::frame::Frame;
 use super::json::{printable, put_bytes};
 use super::options::Options;
 use super::output::{Format, print_bytes_line, print_json, print_line};
-use super::table::table;
+use super::partition::{OfNamespace, Part, labelled};
+use super::table::{Table, table};
 use super::units::{duration, lifetime, rfc3339};
 use super::watch::Watch;
 
@@ -45,6 +46,8 @@ pub(super) struct Get {
     /// The key.
     key: String,
     #[command(flatten)]
+    part: OfNamespace,
+    #[command(flatten)]
     watch: Watch,
     #[command(flatten)]
     options: Options,
@@ -62,6 +65,8 @@ pub(super) struct List {
     /// Only keys with this prefix.
     #[arg(default_value = "")]
     prefix: String,
+    #[command(flatten)]
+    part: OfNamespace,
     #[command(flatten)]
     watch: Watch,
     #[command(flatten)]
@@ -88,6 +93,8 @@ pub(super) struct Put {
     #[arg(long, value_name = "DURATION", value_parser = lifetime)]
     ttl: Option<Duration>,
     #[command(flatten)]
+    part: OfNamespace,
+    #[command(flatten)]
     options: Options,
 }
 
@@ -111,6 +118,8 @@ pub(super) struct Delete {
     #[arg(long, value_name = "VERSION")]
     if_version: Option<u64>,
     #[command(flatten)]
+    part: OfNamespace,
+    #[command(flatten)]
     options: Options,
 }
 
@@ -132,6 +141,8 @@ pub(super) struct Wait {
     #[arg(long = "for", value_name = "DURATION", value_parser = duration, default_value = "30s")]
     at_most: Duration,
     #[command(flatten)]
+    part: OfNamespace,
+    #[command(flatten)]
     options: Options,
 }
 
@@ -139,17 +150,23 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
         Cmd::Get(args) => get(args).await,
         Cmd::List(args) => {
-            let kv = args.watch.client(&args.options)?.kv();
-            args.watch
-                .show(&args.options, async |frame: &mut Frame| list(&kv, &args.prefix, frame).await)
-                .await
+            let client = args.watch.client(&args.options)?;
+            let look = async |frame: &mut Frame| {
+                let parts = args.part.each(&client).await?;
+                let mut out = table(&["KEY", "VERSION", "EXPIRES", "VALUE"]).partitioned(&parts);
+                for part in &parts {
+                    list(part, &args.prefix, &mut out, frame).await?;
+                }
+                if frame.format == Format::Json { Ok(()) } else { frame.table(&out) }
+            };
+            args.watch.show(&args.options, look).await
         }
         Cmd::Put(args) => {
-            let transaction = args.options.client()?.transaction();
+            let transaction = args.part.bind(args.options.client()?).await.transaction();
             let transaction = transaction.put_for(&args.key, args.value, args.ttl);
             write(transaction, &args.key, args.if_version, "written", args.options.output).await
         }
-        Cmd::Delete(Delete { key, prefix: true, options, .. }) => {
+        Cmd::Delete(Delete { key, prefix: true, part, options, .. }) => {
             // An unset shell variable must not delete everything.
             if key.is_empty() {
                 return Err(Failure::usage(
@@ -157,18 +174,22 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                     "see `quorate kv list` for the keys",
                 ));
             }
-            let deleted = options.client()?.kv().delete_prefix(&key).await?;
+            let mut deleted = 0;
+            for part in part.each(&options.client()?).await? {
+                deleted += part.client.kv().delete_prefix(&key).await.map_err(|why| part.failed(why))?;
+            }
             match options.output {
                 Format::Json => print_json(&json!({ "prefix": key, "deleted": deleted })),
                 Format::Table => print_line(&format!("deleted {}", super::units::many(deleted, "key"))),
             }
         }
         Cmd::Delete(args) => {
-            let transaction = args.options.client()?.transaction().delete(&args.key);
+            let transaction = args.part.bind(args.options.client()?).await.transaction().delete(&args.key);
             write(transaction, &args.key, args.if_version, "deleted", args.options.output).await
         }
         Cmd::Wait(args) => {
-            let found = args.options.client()?.kv().wait(&args.key, args.since, args.at_most).await?;
+            let kv = args.part.bind(args.options.client()?).await.kv();
+            let found = kv.wait(&args.key, args.since, args.at_most).await?;
             if found.as_ref().map_or(0, |found| found.version) == args.since {
                 let what = format!("timed out waiting for the key {:?} to change", args.key);
                 return Err(Failure::time(what, "allow more time with --for"));
@@ -202,7 +223,7 @@ async fn write(
 }
 
 async fn get(args: Get) -> Result<(), Failure> {
-    let kv = args.watch.client(&args.options)?.kv();
+    let kv = args.part.bind(args.watch.client(&args.options)?).await.kv();
     let look = async |frame: &mut Frame| match (kv.get(&args.key).await?, frame.format) {
         (Some(found), Format::Json) => frame.json(&object(&found)),
         (Some(found), Format::Table) => frame.bytes(&found.value),
@@ -220,15 +241,14 @@ async fn get(args: Get) -> Result<(), Failure> {
     args.watch.show(&args.options, look).await
 }
 
-async fn list(kv: &Kv, prefix: &str, frame: &mut Frame) -> Result<(), Failure> {
-    let mut after = String::new();
-    let mut out = table(&["KEY", "VERSION", "EXPIRES", "VALUE"]);
+async fn list(part: &Part, prefix: &str, out: &mut Table, frame: &mut Frame) -> Result<(), Failure> {
+    let (kv, mut after) = (part.client.kv(), String::new());
     loop {
-        let (entries, more) = kv.list(prefix, &after).await?;
+        let (entries, more) = kv.list(prefix, &after).await.map_err(|why| part.failed(why))?;
         for entry in &entries {
             after.clone_from(&entry.key);
             if frame.format == Format::Json {
-                frame.json(&object(entry))?;
+                frame.json(&labelled(part.number, object(entry)))?;
                 continue;
             }
             // The rows of schedules are of no use to people, unless they ask for them.
@@ -237,13 +257,12 @@ async fn list(kv: &Kv, prefix: &str, frame: &mut Frame) -> Result<(), Failure> {
             }
             let expires = if entry.expires_ms == 0 { String::new() } else { rfc3339(entry.expires_ms) };
             let value = printable(&entry.value, VALUE_CHARS);
-            out.add_row([entry.key.clone(), entry.version.to_string(), expires, value]);
+            out.add_row_in(part, [entry.key.clone(), entry.version.to_string(), expires, value]);
         }
         if !more {
-            break;
+            return Ok(());
         }
     }
-    if frame.format == Format::Json { Ok(()) } else { frame.table(&out) }
 }
 
 fn print(entry: &KvEntry, format: Format) -> Result<(), Failure> {

@@ -43,6 +43,7 @@ mod namespace;
 mod options;
 mod output;
 mod parked;
+mod partition;
 mod peek;
 mod producers;
 mod publish;

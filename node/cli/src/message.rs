@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use quorate_client::{Finish, MessageState, MessageStatus};
+use quorate_client::{Client, Finish, MessageState, MessageStatus};
 use serde_json::{Map, Value, json};
 
 use super::Failure;
 use super::json::{printable, put_bytes};
 use super::options::Options;
 use super::output::{Format, print_json, print_line};
+use super::partition::{OfQueue, Part, ask_each, labelled, suffix};
 use super::units::{duration, rfc3339};
 
 #[derive(clap::Subcommand)]
@@ -52,20 +53,25 @@ pub(super) struct Named {
     /// The id with which the message was published.
     id: String,
     #[command(flatten)]
+    part: OfQueue,
+    #[command(flatten)]
     options: Options,
 }
 
 pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
-        Cmd::Status { named: Named { queue, id, options }, sub, wait } => {
-            let found =
-                options.client()?.raw_queue(queue).wait_in(&sub, &id, wait.unwrap_or_default()).await?;
+        Cmd::Status { named: Named { queue, id, part, options }, sub, wait } => {
+            let client = options.client()?;
+            let parts = part.each(&client, &queue, false).await?;
+            let client = if let [only] = &parts[..] { &only.client } else { &client };
+            let found = client.raw_queue(&queue).wait_in(&sub, &id, wait.unwrap_or_default()).await?;
             let action = "check the id; finished messages are known only for the time of --keep-status";
             let status =
                 found.ok_or_else(|| unknown(format!("no status is known for the id {id:?}"), action, &id))?;
+            let partition = partition_of(&status, &parts, [&queue, &sub, &id]).await;
             match options.output {
-                Format::Json => print_json(&to_json(&status))?,
-                Format::Table => lines(&status).iter().try_for_each(|line| print_line(line))?,
+                Format::Json => print_json(&labelled(partition, to_json(&status)))?,
+                Format::Table => lines(&status, partition).iter().try_for_each(|line| print_line(line))?,
             }
             match (wait, status.state) {
                 (None, _) => Ok(()),
@@ -79,8 +85,8 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                 )),
             }
         }
-        Cmd::Cancel(Named { queue, id, options }) => {
-            if !options.client()?.raw_queue(&queue).cancel(&id).await? {
+        Cmd::Cancel(Named { queue, id, part, options }) => {
+            if !part.bind(&options.client()?, &queue).await?.client.raw_queue(&queue).cancel(&id).await? {
                 let action = "check the id; `quorate message status` shows whether it has finished";
                 return Err(unknown(format!("no unfinished message has the id {id:?}"), action, &id));
             }
@@ -90,6 +96,20 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             }
         }
     }
+}
+
+/// The partition that a status came from.
+async fn partition_of(status: &MessageStatus, parts: &[Part], [queue, sub, id]: [&str; 3]) -> Option<u32> {
+    if let [only] = parts {
+        return only.number;
+    }
+    let ask = async |client: &Client| client.raw_queue(queue).wait_in(sub, id, Duration::ZERO).await;
+    let identity = |of: &MessageStatus| (of.position, of.published_at_ms);
+    let mut answers = parts.iter().zip(ask_each(parts, ask).await);
+    answers
+        .find(|(_, found)| matches!(found, Ok(Some(found)) if identity(found) == identity(status)))?
+        .0
+        .number
 }
 
 fn unknown(what: String, action: &str, id: &str) -> Failure {
@@ -124,12 +144,12 @@ fn to_json(status: &MessageStatus) -> Value {
     Value::Object(object)
 }
 
-fn lines(status: &MessageStatus) -> Vec<String> {
+fn lines(status: &MessageStatus, partition: Option<u32>) -> Vec<String> {
     let text = |bytes: &[u8]| printable(bytes, usize::MAX);
     let state = status.outcome.map_or_else(|| word(status.state), word);
     let facts = [
         ("state", state),
-        ("position", status.position.to_string()),
+        ("position", format!("{}{}", status.position, suffix(partition))),
         ("attempt", status.attempt.to_string()),
         ("published", rfc3339(status.published_at_ms)),
         ("finished", status.finished_at_ms.map(rfc3339).unwrap_or_default()),

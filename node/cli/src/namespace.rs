@@ -1,17 +1,16 @@
 //! `quorate namespace create|list|show|update|delete`: manages namespaces and their quotas.
 
+use std::collections::BTreeSet;
+
 use quorate_client::{NamespaceDetails, Namespaces, Quotas};
 use serde_json::{Value, json};
 
 use super::Failure;
 use super::options::Options;
 use super::output::{Format, print_json, print_line, print_table, warn};
+use super::partition::{self, FIRST_DATA_SHARD, check_namespace};
 use super::table::table;
 use super::units::{bytes_for_people, size};
-
-const FIRST_DATA_SHARD: &str = "the cluster now has a data shard. From now on there is no point-in-time recovery, \
-    backups need this release's `quorate` command, and revoking credentials waits for every shard. Older clients \
-    can use only the namespaces in shard 0";
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
@@ -27,8 +26,9 @@ Examples:
     quorate namespace create tracking --partitions 1
 ")]
     Create {
-        /// Store it in a data shard instead of shard 0. This cannot be changed later.
-        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1))]
+        /// Store it in data shards instead of shard 0, with this many partitions for its partitioned queues,
+        /// up to 1024. It cannot move to or from shard 0 later.
+        #[arg(long, value_name = "N", value_parser = partition::count())]
         partitions: Option<u32>,
         #[command(flatten)]
         args: Put,
@@ -54,7 +54,7 @@ Examples:
     quorate namespace show default
 ")]
     Show(Named),
-    /// Change a namespace's quotas; omitted options keep their values.
+    /// Change a namespace's quotas or add partitions; omitted options keep their values.
     #[command(after_help = "\
 Examples:
   Raise the storage quota:
@@ -62,7 +62,13 @@ Examples:
   Remove the quota on queues:
     quorate namespace update shop --max-queues 0
 ")]
-    Update(Put),
+    Update {
+        /// Add partitions until it has this many, up to 1024. Its queues keep their own numbers.
+        #[arg(long, value_name = "N", value_parser = partition::count())]
+        partitions: Option<u32>,
+        #[command(flatten)]
+        args: Put,
+    },
     /// Delete a namespace that has no queues and no keys.
     #[command(after_help = "\
 Examples:
@@ -86,6 +92,10 @@ pub(super) struct Named {
 pub(super) struct Put {
     /// The namespace.
     name: String,
+    /// Use at most this many shards, 1 to 64: further partitions share those of the first ones [default: a
+    /// data shard for each].
+    #[arg(long, value_name = "N", value_parser = partition::shards(), requires = "partitions")]
+    shards: Option<u32>,
     /// Maximum number of queues; 0: no quota.
     #[arg(long, value_name = "N")]
     max_queues: Option<u64>,
@@ -136,16 +146,28 @@ impl Put {
 }
 
 pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
+    match &subcommand {
+        Cmd::Create { args, .. } | Cmd::Update { args, .. } => check_namespace(&args.name)?,
+        Cmd::Show(named) | Cmd::Delete(named) => check_namespace(&named.name)?,
+        Cmd::List { .. } => {}
+    }
     match subcommand {
         Cmd::Create { partitions: Some(partitions), args } => {
             let namespaces = args.options.client()?.namespaces();
-            let shard =
-                namespaces.create_partitioned(&args.name, args.over(Quotas::default()), partitions).await?;
+            let shard = namespaces.create_partitioned(&args.name, args.over(Quotas::default()), 1).await?;
             args.set_key_quotas(&namespaces).await?;
             if shard == 1 {
                 warn(FIRST_DATA_SHARD);
             }
+            if partitions > 1 {
+                let added = namespaces.add_partitions(&args.name, partitions, args.shards.unwrap_or(0)).await;
+                let what = "the namespace exists, but needs `quorate namespace update --partitions`";
+                added.map_err(|error| Failure::from(error).about(what))?;
+            }
             match args.options.output {
+                Format::Table if partitions > 1 => {
+                    print_line(&format!("created {} with {partitions} partitions", args.name))
+                }
                 Format::Json => print_json(&json!({ "name": args.name, "shard": shard })),
                 Format::Table => print_line(&format!("created {} in shard {shard}", args.name)),
             }
@@ -161,13 +183,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             let namespaces = named.options.client()?.namespaces();
             show(&[namespaces.details(&named.name).await?], named.options.output)
         }
-        Cmd::Update(args) => {
-            let namespaces = args.options.client()?.namespaces();
-            let now = namespaces.show(&args.name).await?;
-            namespaces.update(&args.name, args.over(now.quotas), Some(now.revision)).await?;
-            args.set_key_quotas(&namespaces).await?;
-            done(&args.name, "updated", args.options.output)
-        }
+        Cmd::Update { partitions, args } => update(&args, partitions).await,
         Cmd::Delete(named) => {
             named.options.client()?.namespaces().delete(&named.name).await?;
             done(&named.name, "deleted", named.options.output)
@@ -175,45 +191,72 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     }
 }
 
+async fn update(args: &Put, partitions: Option<u32>) -> Result<(), Failure> {
+    let client = args.options.client()?;
+    let namespaces = client.namespaces();
+    let NamespaceDetails { namespace: now, partition_shards, .. } = namespaces.details(&args.name).await?;
+    let has = partition_shards.len();
+    if partitions.is_some_and(|wanted| (wanted as usize) < has) {
+        let what =
+            format!("namespace {:?} has {has} partitions, and their number cannot be lowered", args.name);
+        return Err(Failure::new(what, "omit --partitions"));
+    }
+    namespaces.update(&args.name, args.over(now.quotas), Some(now.revision)).await?;
+    args.set_key_quotas(&namespaces).await?;
+    if let Some(partitions) = partitions {
+        let add = namespaces.add_partitions(&args.name, partitions, args.shards.unwrap_or(0));
+        partition::adding(&client, add).await?;
+    }
+    done(&args.name, "updated", args.options.output)
+}
+
 fn show(namespaces: &[NamespaceDetails], format: Format) -> Result<(), Failure> {
     if format == Format::Json {
         return namespaces.iter().try_for_each(|one| print_json(&to_json(one)));
     }
-    let columns =
-        ["NAME", "QUEUES", "SUBSCRIPTIONS", "CONSUMERS", "KEYS", "BYTES", "MSGS/S", "CONNECTIONS", "SHARD"];
-    let shown = columns.len() - usize::from(namespaces.iter().all(|one| one.shard == 0));
-    let mut out = table(&columns[..shown]);
+    let mut columns =
+        vec!["NAME", "QUEUES", "SUBSCRIPTIONS", "CONSUMERS", "KEYS", "BYTES", "MSGS/S", "CONNECTIONS"];
+    let has_partitions = namespaces.iter().any(|one| one.partition_shards.len() > 1);
+    columns.extend((has_partitions || namespaces.iter().any(|one| one.shard != 0)).then_some("SHARD"));
+    columns.extend(has_partitions.then_some("PARTITIONS"));
+    let mut out = table(&columns);
     let of = |has: u64, most: u64| if most == 0 { has.to_string() } else { format!("{has} of {most}") };
     let at_most = |most: u64| if most == 0 { String::new() } else { format!("at most {most}") };
-    for NamespaceDetails { namespace: one, keys, shard, available, .. } in namespaces {
+    for NamespaceDetails { namespace: one, keys, shard, available, partition_shards, .. } in namespaces {
+        let shards: BTreeSet<&u32> = partition_shards.iter().chain([shard]).collect();
+        let shard = shards.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        // Usage is a sum over the partitions, and a quota applies to each.
+        let each = if partition_shards.len() > 1 { " per partition" } else { "" };
         let Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections } = one.quotas;
         let mut row = vec![
             one.name.clone(),
             of(one.queues, queues),
             of(one.subscriptions, subscriptions),
-            of(one.consumers, consumers),
-            of(one.keys, keys.keys_max),
+            of(one.consumers, consumers) + if consumers == 0 { "" } else { each },
+            of(one.keys, keys.keys_max) + if keys.keys_max == 0 { "" } else { each },
             match bytes {
                 0 => bytes_for_people(one.bytes),
-                most => format!("{} of {}", bytes_for_people(one.bytes), bytes_for_people(most)),
+                most => format!("{} of {}{each}", bytes_for_people(one.bytes), bytes_for_people(most)),
             },
             at_most(messages_per_second),
             at_most(connections),
-            if *available { shard.to_string() } else { format!("{shard}, unavailable") },
+            if *available { shard } else { format!("{shard}, unavailable") },
+            partition_shards.len().max(1).to_string(),
         ];
         if !available {
             row[1..6].fill("?".into());
         }
-        row.truncate(shown);
+        row.truncate(columns.len());
         out.add_row(row);
     }
     print_table(&out)
 }
 
-fn to_json(NamespaceDetails { namespace: one, keys, shard, available, .. }: &NamespaceDetails) -> Value {
+fn to_json(details: &NamespaceDetails) -> Value {
+    let NamespaceDetails { namespace: one, keys, shard, available, partition_shards, .. } = details;
     let known = |count: u64| available.then_some(count);
     let Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections } = one.quotas;
-    json!({
+    let mut object = json!({
         "name": one.name,
         "shard": shard,
         "queues": known(one.queues),
@@ -233,7 +276,11 @@ fn to_json(NamespaceDetails { namespace: one, keys, shard, available, .. }: &Nam
             "keys": keys.keys_max,
             "idempotency_keys": keys.idempotency_keys_max,
         },
-    })
+    });
+    if partition_shards.len() > 1 {
+        object["partition_shards"] = json!(partition_shards);
+    }
+    object
 }
 
 fn done(name: &str, what: &str, format: Format) -> Result<(), Failure> {

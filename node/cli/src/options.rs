@@ -76,6 +76,7 @@ impl Options {
             self.connection()?;
         let endpoint = endpoint.unwrap_or_else(|| "http://127.0.0.1:7400".into());
         let namespace = namespace.unwrap_or_else(|| "default".into());
+        super::partition::check_namespace(&namespace)?;
         let mut builder = Client::builder().endpoints(endpoint.split(',')).namespace(namespace);
         let action = "specify both --client-cert and --client-key, or neither";
         let tls = Tls::of_files([ca_cert, client_cert, client_key]);

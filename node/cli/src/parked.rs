@@ -3,13 +3,14 @@
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use quorate_client::{Filter, Selector};
+use quorate_client::{Client, Filter, Selector};
 use serde_json::json;
 
 use super::Failure;
 use super::frame::Frame;
 use super::options::Options;
 use super::output::{Format, print_json, print_line};
+use super::partition::{OfQueue, Part, ask_each, labelled, suffix};
 use super::peek;
 use super::publish::input::{Form, Input};
 use super::units::many;
@@ -72,6 +73,8 @@ pub(super) struct List {
     sub: String,
     #[command(flatten)]
     which: Which,
+    #[command(flatten)]
+    part: OfQueue,
     /// Maximum number of messages to list.
     #[arg(long, value_name = "N", default_value_t = 20)]
     count: u64,
@@ -90,8 +93,10 @@ pub(super) struct Unpark {
     sub: String,
     #[command(flatten)]
     which: Which,
-    /// Rate limit in messages per second; the cluster continues the job in the background [default: no
-    /// limit].
+    #[command(flatten)]
+    part: OfQueue,
+    /// Rate limit in messages per second; the cluster continues the job in the background. Partitions
+    /// share it, with at least 1 each [default: no limit].
     #[arg(long, value_name = "N")]
     rate: Option<u32>,
     /// Only count the matching messages.
@@ -113,6 +118,8 @@ pub(super) struct Move {
     sub: String,
     #[command(flatten)]
     which: Which,
+    #[command(flatten)]
+    part: OfQueue,
     /// Replace the message body. Requires selecting a single message with --where position=P.
     #[arg(long, value_name = "BODY", conflicts_with = "file")]
     body: Option<String>,
@@ -163,6 +170,12 @@ fn condition(text: &str) -> Result<Condition, String> {
 }
 
 impl Which {
+    /// The partitions to search. The same position is another message in each, so it needs a choice.
+    async fn parts(&self, part: OfQueue, client: &Client, queue: &str) -> Result<Vec<Part>, Failure> {
+        let has_position = self.conditions.iter().any(|one| matches!(one, Condition::Positions(..)));
+        part.each(client, queue, has_position).await
+    }
+
     fn selector(&self) -> Result<Selector, Failure> {
         let (mut selector, mut filter) = (Selector::default(), Filter::default());
         let mut seen = Vec::new();
@@ -202,9 +215,10 @@ impl Which {
 pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
         Cmd::List(args) => {
-            let (selector, queues) = (args.which.selector()?, args.watch.client(&args.options)?.queues());
+            let (selector, client) = (args.which.selector()?, args.watch.client(&args.options)?);
             let look = async |frame: &mut Frame| {
-                peek::parked(&queues, &args.queue, &args.sub, &selector, args.count, frame).await
+                let parts = args.which.parts(args.part, &client, &args.queue).await?;
+                peek::parked(&parts, &args.queue, &args.sub, &selector, args.count, frame).await
             };
             args.watch.show(&args.options, look).await
         }
@@ -231,11 +245,12 @@ async fn move_them(args: Move) -> Result<(), Failure> {
         let action = "specify another queue, supply a new body, or use `quorate parked redrive`";
         return Err(Failure::usage("the message would be republished unchanged to the same queue", action));
     }
+    let parts = args.which.parts(args.part, &client, &args.queue).await?;
     if args.dry_run {
-        let queues = client.queues();
-        let found = peek::count_parked(&queues, &args.queue, &args.sub, &selector, true).await?;
+        let found = peek::count_parked(&parts, &args.queue, &args.sub, &selector, true).await?;
         return would_be("moved", found, args.options.output);
     }
+    let client = if let [only] = &parts[..] { &only.client } else { &client };
     let mut moving = client.move_parked(&args.queue, &args.target).subscription(&args.sub).which(selector);
     if let (true, Some(position)) = (is_corrected, one) {
         let mut input = Input::open(args.body.as_deref(), args.file.as_deref(), Form::Whole).await?;
@@ -271,31 +286,40 @@ fn would_be(past: &str, found: u64, output: Format) -> Result<(), Failure> {
 async fn unpark(args: Unpark, redrive: bool) -> Result<(), Failure> {
     let selector = args.which.selector()?;
     let past = if redrive { "redriven" } else { "discarded" };
+    let parts = args.which.parts(args.part, &args.options.client()?, &args.queue).await?;
     if args.dry_run {
-        let queues = args.options.client()?.queues();
-        let found = peek::count_parked(&queues, &args.queue, &args.sub, &selector, false).await?;
+        let found = peek::count_parked(&parts, &args.queue, &args.sub, &selector, false).await?;
         return would_be(past, found, args.options.output);
     }
-    let subs = args.options.client()?.subscriptions(&args.queue);
-    let rate = args.rate.unwrap_or(0);
-    let answer = match redrive {
-        true => subs.redrive(&args.sub, &selector, rate).await?,
-        false => subs.discard(&args.sub, &selector, rate).await?,
+    let rate = args.rate.filter(|rate| *rate > 0).map_or(0, |rate| (rate / parts.len() as u32).max(1));
+    let ask = async |client: &Client| match redrive {
+        true => client.subscriptions(&args.queue).redrive(&args.sub, &selector, rate).await,
+        false => client.subscriptions(&args.queue).discard(&args.sub, &selector, rate).await,
     };
-    match args.options.output {
-        Format::Json => {
-            let mut object = json!({ "messages": answer.messages });
-            if let Some(job) = answer.job {
-                object["job"] = job.into();
+    let (mut messages, mut jobs, mut failed) = (0, Vec::new(), None);
+    for (part, answer) in parts.iter().zip(ask_each(&parts, ask).await) {
+        match answer {
+            Ok(answer) => {
+                messages += answer.messages;
+                jobs.extend(answer.job.map(|job| (part.number, job)));
             }
-            print_json(&object)
+            Err(failure) => failed = failed.or(Some(failure)),
         }
-        Format::Table => {
-            let rest = answer.job.map_or_else(String::new, |job| {
-                format!("; job {job} continues with the rest in the background")
-            });
-            print_line(&format!("{} {past}{rest}", many(answer.messages, "message")))
+    }
+    let rest = match jobs[..] {
+        [] => String::new(),
+        [(number, job)] => format!("; job {job}{} continues with the rest in the background", suffix(number)),
+        _ => format!("; {} jobs continue with the rest in the background", jobs.len()),
+    };
+    let done = format!("{} {past}{rest}", many(messages, "message"));
+    match (failed, args.options.output, jobs.first()) {
+        (Some(failure), _, None) if messages == 0 => Err(failure),
+        (Some(failure), ..) => Err(failure.about(&format!("{done}, but not everywhere"))),
+        (None, Format::Json, None) => print_json(&json!({ "messages": messages })),
+        (None, Format::Json, Some((number, job))) => {
+            print_json(&labelled(*number, json!({ "messages": messages, "job": job })))
         }
+        (None, Format::Table, _) => print_line(&done),
     }
 }
 

@@ -1,6 +1,6 @@
 //! `quorate peek`: lists messages and their delivery state without leasing them.
 
-use quorate_client::{MessageFailure, MessageState, Peek, PeekedMessage, Queues, Selector};
+use quorate_client::{MessageFailure, MessageState, Peek, PeekedMessage, Selector};
 use quorate_terms::limits::PAGE_MAX;
 use serde_json::{Value, json};
 
@@ -9,6 +9,7 @@ use super::frame::Frame;
 use super::json::{message, printable};
 use super::options::Options;
 use super::output::{Format, note_more, print_json, print_table};
+use super::partition::{OfQueue, Part, labelled};
 use super::table::table;
 use super::units::rfc3339;
 
@@ -24,6 +25,8 @@ Examples:
     quorate peek orders --from 3 --count 5
   Show another subscription's parked messages with their failure history:
     quorate peek orders --sub billing --state parked -o json
+
+A partitioned queue is listed one partition after another.
 ")]
 pub(super) struct Args {
     /// The queue.
@@ -41,6 +44,8 @@ pub(super) struct Args {
     #[arg(long, value_enum)]
     state: Option<State>,
     #[command(flatten)]
+    part: OfQueue,
+    #[command(flatten)]
     options: Options,
 }
 
@@ -56,28 +61,26 @@ enum State {
 
 /// Lists parked messages.
 pub(super) async fn parked(
-    queues: &Queues,
+    parts: &[Part],
     queue: &str,
     sub: &str,
     which: &Selector,
     count: u64,
     frame: &mut Frame,
 ) -> Result<(), Failure> {
-    let mut out = table(&["POSITION", "ATTEMPT", "PUBLISHED", "KEY", "BODY", "REASON"]).sparing(&[
-        "PUBLISHED",
-        "ATTEMPT",
-        "KEY",
-    ]);
-    let listed = each_parked(queues, queue, sub, which, count, |peeked| {
+    let mut out = table(&["POSITION", "ATTEMPT", "PUBLISHED", "KEY", "BODY", "REASON"])
+        .partitioned(parts)
+        .sparing(&["PUBLISHED", "ATTEMPT", "KEY"]);
+    let listed = each_parked(parts, queue, sub, which, count, |part, peeked| {
         if frame.format == Format::Json {
-            return frame.json(&to_json(peeked));
+            return frame.json(&labelled(part.number, to_json(peeked)));
         }
         let [position, _, _, attempt, published, key, body] = row(peeked);
         let reason = match peeked.failures.last() {
             _ if peeked.with_key => "parked with its key".to_owned(),
             failure => failure.map_or_else(String::new, |failure| failure.reason.clone()),
         };
-        out.add_row([position, attempt, published, key, body, reason]);
+        out.add_row_in(part, [position, attempt, published, key, body, reason]);
         Ok(())
     });
     let has_more = listed.await?;
@@ -92,78 +95,81 @@ pub(super) async fn parked(
 
 /// Counts parked messages; `alone`: without those that are parked with their keys only.
 pub(super) async fn count_parked(
-    queues: &Queues,
+    parts: &[Part],
     queue: &str,
     sub: &str,
     which: &Selector,
     alone: bool,
 ) -> Result<u64, Failure> {
     let mut found = 0;
-    let count = |peeked: &PeekedMessage| {
+    let count = |_: &Part, peeked: &PeekedMessage| {
         found += u64::from(!alone || !peeked.with_key);
         Ok(())
     };
-    each_parked(queues, queue, sub, which, u64::MAX, count).await?;
+    each_parked(parts, queue, sub, which, u64::MAX, count).await?;
     Ok(found)
 }
 
 /// Returns whether there are more than `count`.
 async fn each_parked(
-    queues: &Queues,
+    parts: &[Part],
     queue: &str,
     sub: &str,
     which: &Selector,
     count: u64,
-    mut each: impl FnMut(&PeekedMessage) -> Result<(), Failure>,
+    mut each: impl FnMut(&Part, &PeekedMessage) -> Result<(), Failure>,
 ) -> Result<bool, Failure> {
-    let (mut found, mut from) = (0, 0);
-    loop {
-        let page = queues.parked(queue, sub, which, from).await?;
-        for peeked in &page.messages {
-            if found == count {
-                return Ok(true);
+    let mut found = 0;
+    for part in parts {
+        let (queues, mut next) = (part.client.queues(), Some(0));
+        while let Some(from) = next {
+            let page = queues.parked(queue, sub, which, from).await.map_err(|why| part.failed(why))?;
+            for peeked in &page.messages {
+                if found == count {
+                    return Ok(true);
+                }
+                found += 1;
+                each(part, peeked)?;
             }
-            found += 1;
-            each(peeked)?;
+            next = (page.next_position != 0).then_some(page.next_position);
         }
-        if page.next_position == 0 {
-            return Ok(false);
-        }
-        from = page.next_position;
     }
+    Ok(false)
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
-    let queues = args.options.client()?.queues();
-    let mut what = Peek {
-        subscription: args.sub.clone(),
-        from_position: args.from,
-        count: 0,
-        state: args.state.map(State::asked_for),
-    };
+    let parts = args.part.each(&args.options.client()?, &args.queue, args.from != 0).await?;
     let mut left = args.count;
     let mut out = table(&["POSITION", "STATE", "CONSUMER", "ATTEMPT", "PUBLISHED", "KEY", "BODY"])
+        .partitioned(&parts)
         .sparing(&["PUBLISHED", "CONSUMER", "KEY"]);
     let mut has_more = false;
-    while !has_more {
-        // One more, to learn whether the list goes on.
-        what.count = u32::try_from(left.saturating_add(1)).unwrap_or(PAGE_MAX).min(PAGE_MAX);
-        let mut page = queues.peek(&args.queue, &what).await?;
-        has_more = page.messages.len() as u64 > left;
-        page.messages.truncate(usize::try_from(left).unwrap_or(usize::MAX));
-        left -= page.messages.len() as u64;
-        for peeked in &page.messages {
-            match args.options.output {
-                Format::Json => print_json(&to_json(peeked))?,
-                Format::Table => {
-                    out.add_row(row(peeked));
+    for part in &parts {
+        let mut what = Peek {
+            subscription: args.sub.clone(),
+            from_position: args.from,
+            count: 0,
+            state: args.state.map(State::asked_for),
+        };
+        while !has_more {
+            // One more, to learn whether the list goes on.
+            what.count = u32::try_from(left.saturating_add(1)).unwrap_or(PAGE_MAX).min(PAGE_MAX);
+            let mut page =
+                part.client.queues().peek(&args.queue, &what).await.map_err(|why| part.failed(why))?;
+            has_more = page.messages.len() as u64 > left;
+            page.messages.truncate(usize::try_from(left).unwrap_or(usize::MAX));
+            left -= page.messages.len() as u64;
+            for peeked in &page.messages {
+                match args.options.output {
+                    Format::Json => print_json(&labelled(part.number, to_json(peeked)))?,
+                    Format::Table => out.add_row_in(part, row(peeked)),
                 }
             }
+            if page.next_position <= what.from_position {
+                break; // the end of the partition
+            }
+            what.from_position = page.next_position;
         }
-        if page.next_position <= what.from_position {
-            break; // the end of the queue
-        }
-        what.from_position = page.next_position;
     }
     if args.options.output == Format::Table {
         print_table(&out)?;

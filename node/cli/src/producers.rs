@@ -1,12 +1,13 @@
 //! `quorate producers`: lists the producer sessions that the cluster tracks for deduplication.
 
-use quorate_client::ProducerSession;
+use quorate_client::{Client, ProducerSession};
 use serde_json::{Value, json};
 
 use super::Failure;
 use super::frame::Frame;
 use super::options::Options;
 use super::output::Format;
+use super::partition::{OfNamespace, ask_each, labelled};
 use super::table::table;
 use super::units::{age, ms, rfc3339};
 use super::watch::Watch;
@@ -21,32 +22,41 @@ Examples:
 ")]
 pub(super) struct Args {
     #[command(flatten)]
+    part: OfNamespace,
+    #[command(flatten)]
     watch: Watch,
     #[command(flatten)]
     options: Options,
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
-    let queues = args.watch.client(&args.options)?.queues();
+    let client = args.watch.client(&args.options)?;
     let look = async |frame: &mut Frame| {
-        let sessions = queues.producers().await?;
-        if frame.format == Format::Json {
-            return sessions.iter().try_for_each(|session| frame.json(&to_json(session)));
+        let parts = args.part.each(&client).await?;
+        let ask = async |client: &Client| client.queues().producers().await;
+        let mut out = table(&["NAME", "EPOCH", "LAST", "ACKED", "USED", "TTL"]).partitioned(&parts);
+        for (part, sessions) in parts.iter().zip(ask_each(&parts, ask).await) {
+            for session in &sessions? {
+                match frame.format {
+                    Format::Json => frame.json(&labelled(part.number, to_json(session)))?,
+                    Format::Table => out.add_row_in(part, row(session)),
+                }
+            }
         }
-        let mut out = table(&["NAME", "EPOCH", "LAST", "ACKED", "USED", "TTL"]);
-        for session in &sessions {
-            out.add_row([
-                session.name.clone(),
-                session.epoch.to_string(),
-                session.last_seq.to_string(),
-                session.acked_seq.to_string(),
-                rfc3339(session.used_at_ms),
-                age(session.ttl),
-            ]);
-        }
-        frame.table(&out)
+        if frame.format == Format::Json { Ok(()) } else { frame.table(&out) }
     };
     args.watch.show(&args.options, look).await
+}
+
+fn row(session: &ProducerSession) -> [String; 6] {
+    [
+        session.name.clone(),
+        session.epoch.to_string(),
+        session.last_seq.to_string(),
+        session.acked_seq.to_string(),
+        rfc3339(session.used_at_ms),
+        age(session.ttl),
+    ]
 }
 
 fn to_json(session: &ProducerSession) -> Value {

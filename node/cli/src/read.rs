@@ -13,8 +13,12 @@ use super::excerpt::Excerpt;
 use super::json::{message, printable};
 use super::options::Options;
 use super::output::{Format, print_bytes_line, print_json, print_line, warn};
+use super::partition::{OfQueue, Part, labelled, position_text, suffix};
 use super::stop::Stop;
 use super::units::{Last, start};
+
+/// Pause before `--follow` looks for the queue again.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -29,7 +33,8 @@ Examples:
     quorate read orders --since 1h --key anna -o json
 
 Each line has three tab-separated columns: position, key (empty if the message
-has none) and body.
+has none) and body. In a partitioned queue the first is PARTITION:POSITION, and
+partitions are read one after another, or side by side with --follow.
 ")]
 pub(super) struct Args {
     /// The queue.
@@ -58,13 +63,14 @@ pub(super) struct Args {
     #[arg(long)]
     body: bool,
     #[command(flatten)]
+    part: OfQueue,
+    #[command(flatten)]
     options: Options,
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let mut stop = Stop::listen()?;
-    let mut left = args.count.unwrap_or(u64::MAX);
-    if left == 0 {
+    if args.count == Some(0) {
         return Ok(());
     }
     let start = args.excerpt.since.map_or(args.from, Start::Time);
@@ -74,66 +80,92 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         let what = format!("--to {last} is before --from {first}, so the range is empty");
         return Err(Failure::usage(what, "pass the lower position to --from"));
     }
+    tokio::select! {
+        biased;
+        () = stop.asked() => Ok(()),
+        ended = read_all(&args, start) => ended,
+    }
+}
+
+async fn read_all(args: &Args, start: Start) -> Result<(), Failure> {
+    let client = args.options.client()?;
+    let has_position = matches!(start, Start::Position(_)) || args.excerpt.ends_at_position();
+    let parts = loop {
+        if args.follow && !has_position && args.part.partition.is_none() {
+            // One reader follows all partitions, including those that are added later.
+            break vec![Part::new(&client, None)];
+        }
+        match args.part.each(&client, &args.queue, has_position).await {
+            Err(failure) if args.follow && failure.may_pass() => warn(&format!("{}; retrying", failure.what)),
+            parts => break parts?,
+        }
+        tokio::time::sleep(RETRY_AFTER).await;
+    };
+    let mut left = args.count.unwrap_or(u64::MAX);
+    for part in &parts {
+        read(args, part, start, &mut left).await?;
+    }
+    Ok(())
+}
+
+/// Reads while messages are `left` to print.
+async fn read(args: &Args, part: &Part, start: Start, left: &mut u64) -> Result<(), Failure> {
     // The node counts what it sends, and knows nothing of keys and ids.
     let picks = args.excerpt.key.is_some() || args.id.is_some();
-    let count = args.count.filter(|_| !picks).unwrap_or(0);
-    let mut reader = args.options.client()?.queues().read(&args.queue, start, count, args.follow);
-    while left > 0 {
-        let next = tokio::select! {
-            biased;
-            () = stop.asked() => return Ok(()),
-            next = reader.next() => next,
-        };
+    let count = if picks || args.count.is_none() { 0 } else { *left };
+    let mut reader = part.client.queues().read(&args.queue, start, count, args.follow);
+    while *left > 0 {
+        let next = reader.next().await;
+        let partition = part.number.or_else(|| reader.partition());
+        let note_gap =
+            |gap: &Range<u64>| args.excerpt.part_of(gap).iter().for_each(|gap| note(partition, gap));
         match next {
             None => {
-                reader
-                    .missing()
-                    .filter_map(|range| args.excerpt.part_of(&range))
-                    .for_each(|range| note(&range));
-                return Ok(());
+                reader.missing().for_each(|gap| note_gap(&gap));
+                break;
             }
             Some(Ok(stored)) => {
-                stored
-                    .missing
-                    .iter()
-                    .filter_map(|range| args.excerpt.part_of(range))
-                    .for_each(|range| note(&range));
+                stored.missing.iter().for_each(note_gap);
                 if args.excerpt.is_over_at(&stored) {
-                    return Ok(());
+                    break;
                 }
                 if args.excerpt.takes(&stored) && args.id.as_ref().is_none_or(|id| stored.meta.id == *id) {
-                    show(&args, &stored)?;
-                    left -= 1;
+                    show(args, partition, &stored)?;
+                    *left -= 1;
                 }
                 if args.excerpt.ends_with(&stored) {
-                    return Ok(());
+                    break;
                 }
+                // Buffered messages need no waiting, which would keep out signals.
+                tokio::task::consume_budget().await;
             }
             Some(Err(error)) if args.follow && error.retryable() => {
-                warn(&format!("{error}; retrying"));
+                warn(&format!("{error}{}; retrying", suffix(part.number)));
             }
-            Some(Err(error)) => return Err(error.into()),
+            Some(Err(error)) => return Err(part.failed(error)),
         }
     }
     Ok(())
 }
 
-pub(super) fn note(missing: &Range<u64>) {
-    match missing.end - missing.start {
-        1 => eprintln!("note: position {} is no longer stored", missing.start),
-        _ => eprintln!("note: positions {} to {} are no longer stored", missing.start, missing.end - 1),
+pub(super) fn note(partition: Option<u32>, missing: &Range<u64>) {
+    let (first, last, place) = (missing.start, missing.end - 1, suffix(partition));
+    match last - first {
+        0 => eprintln!("note: position {first}{place} is no longer stored"),
+        _ => eprintln!("note: positions {first} to {last}{place} are no longer stored"),
     }
 }
 
-fn show(args: &Args, stored: &StoredMessage) -> Result<(), Failure> {
+fn show(args: &Args, partition: Option<u32>, stored: &StoredMessage) -> Result<(), Failure> {
     if args.body {
         return print_bytes_line(&stored.body);
     }
     if args.options.output == Format::Json {
-        return print_json(&to_json(stored));
+        return print_json(&labelled(partition, to_json(stored)));
     }
     let key = printable(&stored.meta.key, usize::MAX);
-    print_line(&format!("{}\t{key}\t{}", stored.position, printable(&stored.body, usize::MAX)))
+    let position = position_text(partition, stored.position);
+    print_line(&format!("{position}\t{key}\t{}", printable(&stored.body, usize::MAX)))
 }
 
 fn to_json(stored: &StoredMessage) -> Value {

@@ -15,12 +15,16 @@ use super::Failure;
 use super::json::{message, printable};
 use super::options::Options;
 use super::output::{Format, unwritable, warn};
+use super::partition::{OfQueue, labelled, position_text, warn_if_missing};
 use super::stop::Stop;
 use super::units::{duration, size};
 
 /// Bytes written out, flushed and acknowledged together, when they are there at once: what a pipe takes whose
 /// reader is slow.
 const PORTION_BYTES: usize = 64 * 1024;
+
+/// How often a partitioned queue is checked for partitions that are down.
+const PARTITION_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How often leases are looked at while they last.
 const LOOKS_IN_A_LEASE: u32 = 8;
@@ -39,6 +43,7 @@ Examples:
 
 Each line has three tab-separated columns: position, key (empty if the message
 has none) and body. Use -o json to also get the id, headers and attempt number.
+In a partitioned queue the first column is PARTITION:POSITION.
 ")]
 pub(super) struct Args {
     /// The queue.
@@ -86,6 +91,8 @@ pub(super) struct Args {
     #[arg(long)]
     body: bool,
     #[command(flatten)]
+    part: OfQueue,
+    #[command(flatten)]
     options: Options,
 }
 
@@ -106,9 +113,11 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     // More credit than messages wanted would lease what is not taken.
     let wanted = u32::try_from(args.count.unwrap_or(u64::MAX)).unwrap_or(u32::MAX).max(1);
     let client = args.options.client()?;
-    let queue = client.raw_queue(&args.queue);
-    let attaching = queue.consumer().subscription(&args.sub).credit(args.credit.min(wanted));
-    let attaching = attaching.credit_bytes(args.credit_bytes).attach();
+    let attaching = async {
+        let queue = args.part.bind(&client, &args.queue).await?.client.raw_queue(&args.queue);
+        let consumer = queue.consumer().subscription(&args.sub).credit(args.credit.min(wanted));
+        Ok::<_, Failure>(consumer.credit_bytes(args.credit_bytes).attach().await?)
+    };
     let consumer = tokio::select! {
         biased;
         () = stop.asked() => return Ok(()),
@@ -123,8 +132,28 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         held: Vec::new(),
         bad_acks: 0,
     };
-    let ended = run.receive(&mut stop).await;
-    run.end(ended).await
+    // The consumer carries on without a partition that is down, which would look like an empty one.
+    let (client, partitions, mut missing) = (run.client.clone(), run.consumer.partitions(), Vec::new());
+    let monitor = async {
+        if partitions == 0 {
+            std::future::pending::<()>().await;
+        }
+        loop {
+            warn_if_missing(&client, &args.queue, partitions, &mut missing).await;
+            tokio::time::sleep(PARTITION_CHECK_INTERVAL).await;
+        }
+    };
+    let ended = tokio::select! {
+        biased;
+        ended = run.receive(&mut stop) => ended,
+        ended = monitor => ended,
+    };
+    let has_waited = matches!(ended, Ok(End::Waited));
+    let ended = run.end(ended).await;
+    if has_waited && partitions > 0 {
+        warn_if_missing(&client, &args.queue, partitions, &mut missing).await;
+    }
+    ended
 }
 
 struct Run<'a> {
@@ -236,9 +265,11 @@ impl Run<'_> {
     }
 
     fn complain(&mut self, failures: &[FailedSettle]) {
+        // A failed settle does not name its partition.
+        let place = if self.consumer.partitions() > 0 { " of one partition" } else { "" };
         for failure in failures {
             eprintln!(
-                "error: message {} was printed but could not be settled: {}",
+                "error: message {}{place} was printed but could not be settled: {}",
                 failure.position, failure.error
             );
         }
@@ -253,7 +284,8 @@ impl Run<'_> {
         } else {
             let key = printable(&delivery.meta.key, usize::MAX);
             let body = printable(&delivery.value, usize::MAX);
-            out.extend_from_slice(format!("{}\t{key}\t{body}", delivery.position).as_bytes());
+            let position = position_text(delivery.partition(), delivery.position);
+            out.extend_from_slice(format!("{position}\t{key}\t{body}").as_bytes());
         }
         out.push(b'\n');
     }
@@ -322,5 +354,5 @@ fn to_json(delivery: &Delivery<Bytes>) -> Value {
     let mut object = message(*position, *published_at_ms, meta, value);
     object.insert("attempt".into(), delivery.attempt.into());
     object.insert("token".into(), delivery.token.into());
-    Value::Object(object)
+    labelled(delivery.partition(), Value::Object(object))
 }

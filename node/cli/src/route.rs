@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_client::Message;
+use quorate_client::{Message, Placed, Receipt};
+use quorate_terms::partitions::of_message;
 use serde_json::json;
 
 use super::Failure;
 use super::options::Options;
 use super::output::{Format, print_json, print_line};
+use super::partition::{count_of, labelled, suffix};
 use super::units::{duration, header};
 
 #[derive(clap::Args)]
@@ -47,19 +49,28 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         message = message.header(name, value);
     }
     message.meta.delay = args.delay;
-    let committed = args.options.client()?.transaction().route_raw(message).commit().await?;
-    for placed in &committed.published {
-        for receipt in &placed.receipts {
+    let (client, key, id) = (args.options.client()?, message.meta.key.clone(), message.meta.id.clone());
+    let committed = client.transaction().route_raw(message).commit().await?;
+    for Placed { queue, receipts } in &committed.published {
+        // The message is stored, so a failed lookup must not fail the command.
+        let partitions = count_of(&client, queue).await.unwrap_or(0);
+        for &Receipt { position, duplicate } in receipts {
+            // It entered at partition 0, and has a position only if it stayed there.
+            let partition = if position == 0 { of_message(&key, &id, partitions) } else { Some(0) };
+            let partition = partition.filter(|_| partitions > 0);
+            let place = if position == 0 && partition.is_none() {
+                " in a partition".into()
+            } else {
+                suffix(partition)
+            };
             match args.options.output {
-                Format::Json => print_json(&json!({
-                    "queue": placed.queue,
-                    "position": receipt.position,
-                    "duplicate": receipt.duplicate,
-                }))?,
-                Format::Table => {
-                    print_line(&format!("stored at position {} of {}", receipt.position, placed.queue))?
+                Format::Json => {
+                    let object = json!({ "queue": queue, "position": position, "duplicate": duplicate });
+                    print_json(&labelled(partition, object))
                 }
-            }
+                Format::Table if position == 0 => print_line(&format!("stored{place} of {queue}")),
+                Format::Table => print_line(&format!("stored at position {position}{place} of {queue}")),
+            }?;
         }
     }
     Ok(())

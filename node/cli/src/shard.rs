@@ -1,8 +1,10 @@
 //! `quorate shard list|show|move|refound`: shows where shards are, and moves their replicas.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_client::{Cluster, Layout, NodeInfo, ShardInfo};
+use quorate_terms::partitions::split;
 use serde_json::{Value, json};
 
 use crate::Failure;
@@ -10,6 +12,7 @@ use crate::cluster::status;
 use crate::frame::Frame;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line, warn};
+use crate::partition::list_text;
 use crate::table::{table, verdict};
 use crate::units::bytes_for_people;
 use crate::watch::Watch;
@@ -196,7 +199,7 @@ pub(crate) fn route(from: Option<&str>, to: Option<&str>) -> String {
 
 fn print(layout: &Layout, frame: &mut Frame) -> Result<(), Failure> {
     if frame.format == Format::Json {
-        return layout.shards.iter().try_for_each(|shard| frame.json(&to_json(shard)));
+        return layout.shards.iter().try_for_each(|shard| frame.json(&to_json(shard, layout)));
     }
     let mut out = table(&["SHARD", "STATE", "LEADER", "NODES", "TOLERATES", "STATE SIZE", "NAMESPACES"])
         .sparing(&["STATE SIZE"]);
@@ -207,6 +210,10 @@ fn print(layout: &Layout, frame: &mut Frame) -> Result<(), Failure> {
             ("moving", lag) => format!("moving: {moving}, {lag} entries behind"),
             (state, _) => state.replace('_', " "),
         };
+        let held = namespaces(shard, layout).into_iter().map(|(name, partitions)| match partitions[..] {
+            [] => name.to_owned(),
+            _ => format!("{name} ({})", list_text(&partitions)),
+        });
         out.add_row(vec![
             shard.id.to_string().into(),
             verdict(&state, shard.leader.is_some() && shard.tolerance >= 0),
@@ -214,7 +221,7 @@ fn print(layout: &Layout, frame: &mut Frame) -> Result<(), Failure> {
             shard.nodes.join(", ").into(),
             shard.tolerance.max(0).to_string().into(),
             bytes_for_people(shard.state_bytes).into(),
-            if shard.id == 0 { "all others".to_owned() } else { shard.namespaces.join(", ") }.into(),
+            if shard.id == 0 { "all others".to_owned() } else { held.collect::<Vec<_>>().join(", ") }.into(),
         ]);
     }
     frame.table(&out)?;
@@ -266,17 +273,36 @@ fn state(shard: &ShardInfo) -> &'static str {
     }
 }
 
-fn to_json(shard: &ShardInfo) -> Value {
-    json!({
+/// The namespaces in a shard, with the partitions that are there if the namespace has several.
+fn namespaces<'a>(shard: &'a ShardInfo, layout: &Layout) -> BTreeMap<&'a str, Vec<u32>> {
+    let everywhere = layout.shards.iter().flat_map(|shard| &shard.namespaces).map(|name| split(name));
+    let divided: BTreeSet<&str> =
+        everywhere.filter_map(|(name, partition)| partition.map(|_| name)).collect();
+    let mut found = BTreeMap::<_, Vec<u32>>::new();
+    for (name, partition) in shard.namespaces.iter().map(|name| split(name)) {
+        found.entry(name).or_default().extend(partition.or_else(|| divided.contains(name).then_some(0)));
+    }
+    found.values_mut().for_each(|partitions| partitions.sort_unstable());
+    found
+}
+
+fn to_json(shard: &ShardInfo, layout: &Layout) -> Value {
+    let mut held = namespaces(shard, layout);
+    let mut object = json!({
         "shard": shard.id,
         "state": state(shard),
         "leader": shard.leader,
         "nodes": shard.nodes,
         "tolerance": shard.tolerance,
         "state_bytes": shard.state_bytes,
-        "namespaces": shard.namespaces,
+        "namespaces": held.keys().collect::<Vec<_>>(),
         "from": shard.from,
         "to": shard.to,
         "lag_entries": shard.lag_entries,
-    })
+    });
+    held.retain(|_, partitions| !partitions.is_empty());
+    if !held.is_empty() {
+        object["partitions"] = json!(held);
+    }
+    object
 }

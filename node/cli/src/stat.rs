@@ -1,15 +1,30 @@
 //! `quorate stat`: prints the message counts of a subscription.
 
-use quorate_client::QueueStat;
+use quorate_client::{Client, QueueStat};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::Failure;
 use super::frame::Frame;
 use super::output::Format;
+use super::partition::{Part, all_of, ask_each, labelled};
 use super::table::table;
 use super::units::{age, bytes_for_people, ms};
 use super::watch::Watched;
+
+const COLUMNS: [&str; 11] = [
+    "LENGTH",
+    "READY",
+    "LEASED",
+    "DELAYED",
+    "RETRYING",
+    "PARKED",
+    "BYTES",
+    "FIRST",
+    "LAST",
+    "OLDEST",
+    "CONSUMERS",
+];
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -20,6 +35,9 @@ Examples:
     quorate stat orders --watch
   Show another subscription, as JSON:
     quorate stat orders --sub billing -o json
+
+A partitioned queue has a row for each partition, and their total. IN TRANSIT
+counts messages that entered there and have not reached their own partition.
 ")]
 pub(super) struct Args {
     #[command(flatten)]
@@ -27,21 +45,99 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
-    let queues = of.client()?.queues();
+    let client = of.client()?;
     let mut before: Option<(Instant, u64)> = None;
     let look = async |frame: &mut Frame| {
-        let stat = queues.stat(&of.queue, &of.sub).await?;
+        let figures = Figures::of(of.parts(&client).await?, &of.queue, &of.sub).await?;
         if frame.format == Format::Json {
-            return frame.json(&to_json(&stat));
+            return frame.json(&figures.to_json());
         }
-        let now = Instant::now();
-        let rate = before.and_then(|before| published(before, (now, stat.last_position)));
-        before = Some((now, stat.last_position));
-        figures(frame, &stat, of.watch.is_on().then(|| rate.unwrap_or_default()))
+        let now = (Instant::now(), figures.stats.iter().map(|(stat, _)| stat.last_position).sum());
+        let rate = before.replace(now).and_then(|before| published(before, now));
+        figures.print(frame, of.watch.is_on().then(|| rate.unwrap_or_default()))
     };
     of.show(look).await?;
-    crate::queue::check::warn_about(&queues, &of.queue).await;
+    crate::queue::check::warn_about(&client, &of.queue).await;
     Ok(())
+}
+
+/// The statistics of a subscription, in each partition that was asked.
+pub(super) struct Figures {
+    parts: Vec<Part>,
+    /// With the number of messages that entered there and have not reached their own partition.
+    stats: Vec<(QueueStat, u64)>,
+    /// Partitions are left out, so there is no total.
+    pub(super) is_partial: bool,
+}
+
+impl Figures {
+    /// Fails if a partition does not answer, because the total would be too low.
+    pub(super) async fn of(parts: Vec<Part>, queue: &str, sub: &str) -> Result<Self, Failure> {
+        let ask = async |client: &Client| client.queues().stat_with_transit(queue, sub).await;
+        let stats = ask_each(&parts, ask).await.into_iter().collect::<Result<_, _>>()?;
+        Ok(Self { parts, stats, is_partial: false })
+    }
+
+    /// Breaks down a known total, if the queue has partitions.
+    pub(super) async fn behind(
+        total: QueueStat,
+        client: &Client,
+        queue: &str,
+        sub: &str,
+    ) -> Result<Self, Failure> {
+        match all_of(client, queue).await? {
+            parts if parts.len() > 1 => Self::of(parts, queue, sub).await,
+            parts => Ok(Self { parts, stats: vec![(total, 0)], is_partial: false }),
+        }
+    }
+
+    pub(super) fn total(&self) -> QueueStat {
+        self.stats.iter().map(|(stat, _)| *stat).reduce(QueueStat::plus).unwrap_or_default()
+    }
+
+    fn in_transit(&self) -> u64 {
+        self.stats.iter().map(|(_, in_transit)| in_transit).sum()
+    }
+
+    pub(super) fn to_json(&self) -> Value {
+        let one = |(part, (stat, in_transit)): (&Part, &(QueueStat, u64))| {
+            let mut object = labelled(part.number, to_json(stat));
+            if part.number.is_some() {
+                object["in_transit"] = (*in_transit).into();
+            }
+            object
+        };
+        let mut each: Vec<Value> = self.parts.iter().zip(&self.stats).map(one).collect();
+        if each.len() == 1 {
+            return each.remove(0);
+        }
+        let mut object = to_json(&self.total());
+        object["in_transit"] = self.in_transit().into();
+        object["by_partition"] = each.into();
+        object
+    }
+
+    /// A table, with the total last. In a watch, that row has the publish rate.
+    pub(super) fn print(&self, frame: &mut Frame, published: Option<String>) -> Result<(), Failure> {
+        let is_partitioned = self.parts.iter().any(|part| part.number.is_some());
+        let mut names = COLUMNS.to_vec();
+        names.extend(is_partitioned.then_some("IN TRANSIT"));
+        names.extend(published.is_some().then_some("PUBLISHED/S"));
+        let mut out = table(&names)
+            .partitioned(&self.parts)
+            .sparing(&["FIRST", "LAST", "BYTES", "DELAYED", "RETRYING"]);
+        let has_total = self.parts.len() > 1 && !self.is_partial;
+        for (part, (stat, in_transit)) in self.parts.iter().zip(&self.stats) {
+            let rate = published.clone().filter(|_| !has_total);
+            let more = is_partitioned.then(|| in_transit.to_string()).into_iter().chain(rate);
+            out.add_row_in(part, row(stat, true).into_iter().chain(more));
+        }
+        if has_total {
+            let total = ["all".to_owned()].into_iter().chain(row(&self.total(), false));
+            out.add_row(total.chain([self.in_transit().to_string()]).chain(published));
+        }
+        frame.table(&out)
+    }
 }
 
 /// Messages published a second between two looks: positions have no gaps. Not after the queue was made anew.
@@ -60,22 +156,9 @@ pub(super) fn short(stat: Option<QueueStat>) -> [String; 6] {
     [length, ready, leased, parked, oldest, stat.consumers.to_string()]
 }
 
-/// The figures as a table, in a watch with what is published a second.
-pub(super) fn figures(frame: &mut Frame, stat: &QueueStat, published: Option<String>) -> Result<(), Failure> {
-    let mut names = vec![
-        "LENGTH",
-        "READY",
-        "LEASED",
-        "DELAYED",
-        "RETRYING",
-        "PARKED",
-        "BYTES",
-        "FIRST",
-        "LAST",
-        "OLDEST",
-        "CONSUMERS",
-    ];
-    let mut row = vec![
+fn row(stat: &QueueStat, has_positions: bool) -> [String; 11] {
+    let position = |position: u64| if has_positions { position.to_string() } else { "-".into() };
+    [
         stat.length.to_string(),
         stat.ready.to_string(),
         stat.leased.to_string(),
@@ -83,18 +166,11 @@ pub(super) fn figures(frame: &mut Frame, stat: &QueueStat, published: Option<Str
         stat.retrying.to_string(),
         stat.parked.to_string(),
         bytes_for_people(stat.bytes),
-        stat.first_position.to_string(),
-        stat.last_position.to_string(),
+        position(stat.first_position),
+        position(stat.last_position),
         age(stat.oldest_age),
         stat.consumers.to_string(),
-    ];
-    if let Some(published) = published {
-        names.push("PUBLISHED/S");
-        row.push(published);
-    }
-    let mut out = table(&names).sparing(&["FIRST", "LAST", "BYTES", "DELAYED", "RETRYING"]);
-    out.add_row(row);
-    frame.table(&out)
+    ]
 }
 
 pub(super) fn to_json(stat: &QueueStat) -> Value {

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use comfy_table::{Attribute, Color, ContentArrangement, presets};
 
+use super::partition::Part;
 use super::terminal::{coloured, controls};
 
 /// `--wide` was given: one command line is one process.
@@ -62,6 +63,20 @@ impl Table {
     /// Names the columns that a narrow terminal does without, the least important first.
     pub(super) fn sparing(self, spare: &'static [&'static str]) -> Self {
         Self { spare, ..self }
+    }
+
+    /// Puts a column for the partition first, if the rows have one.
+    pub(super) fn partitioned(mut self, parts: &[Part]) -> Self {
+        if parts.iter().any(|part| part.number.is_some()) {
+            self.names.insert(0, "PARTITION");
+        }
+        self
+    }
+
+    /// Adds a row to a [`Self::partitioned`] table.
+    pub(super) fn add_row_in(&mut self, part: &Part, cells: impl IntoIterator<Item = impl Into<Cell>>) {
+        let number = part.number.map(|number| Cell::from(number.to_string()));
+        self.add_row(number.into_iter().chain(cells.into_iter().map(Into::into)));
     }
 
     pub(super) fn add_row(&mut self, cells: impl IntoIterator<Item = impl Into<Cell>>) {

@@ -6,6 +6,7 @@ use serde_json::json;
 use super::Failure;
 use super::options::Options;
 use super::output::{Format, print_json, print_line, print_table};
+use super::partition::{OfQueue, labelled};
 use super::table::table;
 use super::units::rfc3339;
 
@@ -23,26 +24,32 @@ pub(super) struct Args {
     /// Position of the message.
     position: u64,
     #[command(flatten)]
+    part: OfQueue,
+    #[command(flatten)]
     options: Options,
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
-    let events = args.options.client()?.queues().trace(&args.queue, args.position).await?;
+    let part = args.part.bind(&args.options.client()?, &args.queue).await?;
+    let events = part.client.queues().trace(&args.queue, args.position).await?;
     if args.options.output == Format::Json {
         return events.iter().try_for_each(|one| {
             let MessageEvent { time_ms, event, subscription, consumer, token, attempt, name, user, reason } =
                 one;
-            print_json(&json!({
-                "at": rfc3339(*time_ms),
-                "event": event,
-                "subscription": subscription,
-                "consumer": consumer,
-                "token": token,
-                "attempt": attempt,
-                "name": name,
-                "user": user,
-                "reason": reason,
-            }))
+            print_json(&labelled(
+                part.number,
+                json!({
+                    "at": rfc3339(*time_ms),
+                    "event": event,
+                    "subscription": subscription,
+                    "consumer": consumer,
+                    "token": token,
+                    "attempt": attempt,
+                    "name": name,
+                    "user": user,
+                    "reason": reason,
+                }),
+            ))
         });
     }
     if events.is_empty() {

@@ -4,12 +4,14 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_client::Message;
+use quorate_client::{Client, Committed, Message};
+use quorate_terms::partitions::split;
 use serde_json::json;
 
 use super::Failure;
 use super::options::Options;
 use super::output::{Format, print_json, print_line};
+use super::partition::{self, OfNamespace, count_of, labelled, suffix};
 use super::units::duration;
 
 #[derive(clap::Args)]
@@ -26,7 +28,8 @@ Examples:
 ")]
 pub(super) struct Args {
     /// Acknowledge a message: QUEUE[/SUBSCRIPTION]:POSITION:TOKEN. `receive --no-ack -o json` prints the
-    /// position and token. If a queue's name has a slash, add the subscription, such as /default.
+    /// position and token. If a queue's name has a slash, add the subscription, such as /default. A
+    /// subscription followed by @K, as in the HTTP API's lease handles, implies --partition K.
     #[arg(long, value_name = "LEASE")]
     ack: Vec<Lease>,
     /// Cancel a delayed message that is not due yet: QUEUE=ID.
@@ -58,6 +61,10 @@ pub(super) struct Args {
     /// Commit only if the subscription has fewer messages than this: QUEUE[/SUBSCRIPTION]=LENGTH.
     #[arg(long, value_name = "QUEUE=LENGTH", value_parser = pair::<u64>)]
     require_below: Vec<(String, u64)>,
+    /// Run in this partition, which leases, positions, requirements and keys refer to. Published messages
+    /// stay there too, if their queue has it [default: 0, without access to a partitioned queue's messages].
+    #[arg(long, value_name = "K", value_parser = partition::number())]
+    partition: Option<u32>,
     #[command(flatten)]
     options: Options,
 }
@@ -67,6 +74,7 @@ pub(super) struct Args {
 struct Lease {
     queue: String,
     subscription: String,
+    partition: Option<u32>,
     position: u64,
     token: u64,
 }
@@ -80,7 +88,8 @@ impl FromStr for Lease {
         let mut number = || parts.next().and_then(|part| part.parse().ok()).ok_or_else(wrong);
         let (token, position) = (number()?, number()?);
         let (queue, subscription) = place(parts.next().ok_or_else(wrong)?);
-        Ok(Self { queue, subscription, position, token })
+        let (subscription, partition) = split(&subscription);
+        Ok(Self { queue, subscription: subscription.to_owned(), partition, position, token })
     }
 }
 
@@ -97,6 +106,25 @@ fn pair<T: FromStr>(text: &str) -> Result<(String, T), String> {
     Ok((split.0.to_owned(), value))
 }
 
+impl Args {
+    /// A client for the partition that the option or the leases name.
+    async fn client(&self) -> Result<Client, Failure> {
+        let mut named = self.ack.iter().filter_map(|lease| lease.partition).chain(self.partition);
+        let partition = named.next();
+        if named.any(|other| Some(other) != partition) {
+            let action = "acknowledge the messages of each partition in a transaction of their own";
+            return Err(Failure::usage("a transaction runs in one partition, but several are named", action));
+        }
+        let has_keys = self.put.len() + self.delete.len() + self.require_version.len() > 0;
+        let client = self.options.client()?;
+        Ok(if partition.is_some() || has_keys {
+            OfNamespace { partition }.bind(client).await
+        } else {
+            client
+        })
+    }
+}
+
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let taken = args.ack.len() + args.cancel.len() + args.take_parked.len();
     if taken + args.publish.len() + args.put.len() + args.delete.len() == 0 {
@@ -104,7 +132,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             "specify --ack, --cancel, --take-parked, --publish, --put or --delete; each may be repeated";
         return Err(Failure::usage("the transaction has no operations", action));
     }
-    let client = args.options.client()?;
+    let client = args.client().await?;
     let mut transaction = client.transaction();
     for (key, version) in &args.require_version {
         transaction = transaction.require_version(key, *version);
@@ -116,7 +144,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         let (queue, subscription) = place(at);
         transaction = transaction.require_length_below(&queue, &subscription, *length);
     }
-    for Lease { queue, subscription, position, token } in &args.ack {
+    for Lease { queue, subscription, position, token, .. } in &args.ack {
         transaction = transaction.ack_lease(queue, subscription, *position, *token);
     }
     for (queue, id) in &args.cancel {
@@ -138,21 +166,35 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         transaction = transaction.delete(key);
     }
     let committed = transaction.commit().await?;
-    let positions: Vec<u64> = committed.receipts().map(|receipt| receipt.position).collect();
-    match args.options.output {
-        Format::Json => print_json(&json!({ "positions": positions, "versions": committed.versions })),
-        Format::Table => {
-            let list = |values: &[u64]| values.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
-            let mut line = "committed".to_owned();
-            if !positions.is_empty() {
-                line.push_str(&format!("; stored at {}", list(&positions)));
-            }
-            if !committed.versions.is_empty() {
-                line.push_str(&format!("; versions {}", list(&committed.versions)));
-            }
-            print_line(&line)
+    report(&client, &committed, args.options.output).await
+}
+
+async fn report(client: &Client, committed: &Committed, output: Format) -> Result<(), Failure> {
+    let mut partition = client.bound_partition();
+    for placed in &committed.published {
+        // The transaction is committed, so a failed lookup must not fail the command.
+        if partition.is_none() && count_of(client, &placed.queue).await.is_ok_and(|count| count > 0) {
+            partition = Some(0);
         }
     }
+    let (positions, versions) = (committed.receipts().map(|receipt| receipt.position), &committed.versions);
+    let mut positions: Vec<u64> = positions.collect();
+    if output == Format::Json {
+        return print_json(&labelled(partition, json!({ "positions": positions, "versions": versions })));
+    }
+    let list = |values: &[u64]| values.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
+    let mut line = format!("committed{}", suffix(partition));
+    let relayed = positions.extract_if(.., |position| *position == 0).count();
+    if !positions.is_empty() {
+        line.push_str(&format!("; stored at {}", list(&positions)));
+    }
+    if relayed > 0 {
+        line.push_str(&format!("; {relayed} stored in other partitions"));
+    }
+    if !versions.is_empty() {
+        line.push_str(&format!("; versions {}", list(versions)));
+    }
+    print_line(&line)
 }
 
 #[cfg(test)]
@@ -164,6 +206,8 @@ mod tests {
         let lease: Lease = "orders/audit:7:12".parse().unwrap();
         assert_eq!((lease.queue.as_str(), lease.subscription.as_str()), ("orders", "audit"));
         assert_eq!((lease.position, lease.token), (7, 12));
+        let lease: Lease = "a@1/default@2:7:12".parse().unwrap();
+        assert_eq!((&*lease.queue, &*lease.subscription, lease.partition), ("a@1", "default", Some(2)));
         for wrong in ["orders:7", "orders", "orders:x:1", "7:12"] {
             assert!(wrong.parse::<Lease>().is_err(), "{wrong}");
         }

@@ -12,6 +12,7 @@ use super::clock::now_ms;
 use super::frame::Frame;
 use super::options::Options;
 use super::output::{Format, unwritable};
+use super::partition::{OfQueue, Part};
 use super::stop::Stop;
 use super::terminal::coloured;
 use super::units::{duration, rfc3339};
@@ -114,6 +115,8 @@ pub(super) struct Watched {
     #[arg(long, value_name = "NAME", default_value = "default")]
     pub(super) sub: String,
     #[command(flatten)]
+    part: OfQueue,
+    #[command(flatten)]
     pub(super) watch: Watch,
     #[command(flatten)]
     options: Options,
@@ -123,6 +126,11 @@ impl Watched {
     /// As [`Watch::client`].
     pub(super) fn client(&self) -> Result<Client, Failure> {
         self.watch.client(&self.options)
+    }
+
+    /// The partitions to look at. Their number can grow during a watch.
+    pub(super) async fn parts(&self, client: &Client) -> Result<Vec<Part>, Failure> {
+        self.part.each(client, &self.queue, false).await
     }
 
     /// As [`Watch::show`].

@@ -25,7 +25,8 @@ const GLOBAL: [&str; 7] = [
     "/v1/openapi.json",
 ];
 
-const ERRORS: [(&str, &str); 13] = [
+const ERRORS: [(&str, &str); 14] = [
+    ("202", "Committed, but another partition has not taken it yet (`IN_TRANSIT`). Do not send it again."),
     ("400", "The request is invalid."),
     ("401", "Credentials are missing or invalid."),
     ("403", "The user lacks a permission, or the request comes from another web site."),
@@ -76,7 +77,7 @@ fn completed() -> Value {
     for (path, item) in document["paths"].as_object_mut().into_iter().flatten() {
         for (method, operation) in item.as_object_mut().into_iter().flatten() {
             add_parameters(path, operation);
-            add_errors(method, operation);
+            add_errors(path, method, operation);
             // utoipa describes an optional body as one that may be `null`.
             if let Some(schema) = operation.pointer_mut("/requestBody/content/application~1json/schema")
                 && let Some(object) = schema.pointer("/oneOf/0").cloned()
@@ -103,13 +104,19 @@ fn add_parameters(path: &str, operation: &mut Value) {
         let schema = json!({ "type": "string", "default": "default" });
         json!({ "name": "namespace", "in": "query", "description": "The namespace.", "schema": schema })
     });
-    operation["parameters"] = in_path.chain(own).chain(namespace).collect();
+    let partition = namespace.is_some().then(|| {
+        let schema = json!({ "type": "integer", "format": "int32", "minimum": 0, "maximum": 1023 });
+        let description = "Acts in this partition of the namespace alone.";
+        json!({ "name": "partition", "in": "query", "description": description, "schema": schema })
+    });
+    operation["parameters"] = in_path.chain(own).chain(namespace).chain(partition).collect();
 }
 
-fn add_errors(method: &str, operation: &mut Value) {
+fn add_errors(path: &str, method: &str, operation: &mut Value) {
     let has_body = operation["requestBody"].is_object();
     for (status, _) in ERRORS {
         let applies = match status {
+            "202" => method != "get" && !GLOBAL.iter().any(|global| path.starts_with(global)),
             "408" | "413" => has_body,
             "412" | "422" | "507" => method != "get",
             _ => true,

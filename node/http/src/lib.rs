@@ -11,6 +11,7 @@ mod gate;
 mod generate_openapi;
 mod json;
 mod openapi;
+mod partitions;
 mod problem;
 mod rabbitmq;
 mod route;
@@ -25,11 +26,17 @@ use quorate_node::http::Port;
 
 use gate::Gate;
 use problem::Problem;
+use route::Api;
 
 /// All routes, for [`quorate_node::Components::http_api`].
 pub fn routes(port: Port) -> Router {
-    let node = Arc::new(port);
-    let gate = Gate::new(node.clone(), openapi::operations());
+    let (port, operations) = (Arc::new(port), Arc::new(openapi::operations()));
+    let api = openapi::router(routes::ALL).merge(rabbitmq::routes()).merge(partitions::routes());
+    // Two routers, because one that contained itself would never be dropped.
+    let inner = Api::new(port.clone(), None);
+    let gate = from_fn_with_state(Gate::new(inner.clone(), operations.clone()), gate::pass_inner);
+    let node = Api::new(port, Some(api.clone().route_layer(gate).with_state(inner)));
+    let gate = Gate::new(node.clone(), operations);
     let wrong_method = async |method: Method| {
         let problem = Problem::invalid(format!("this route does not support {method}"));
         problem.status(StatusCode::METHOD_NOT_ALLOWED).action("use a method from the response's Allow header")
@@ -42,10 +49,7 @@ pub fn routes(port: Port) -> Router {
         let problem = Problem::invalid("no such route").status(StatusCode::NOT_FOUND);
         Ok(problem.action("see /v1/openapi.json for the routes"))
     };
-    let api = openapi::router(routes::ALL)
-        .merge(rabbitmq::routes())
-        .route_layer(from_fn_with_state(gate, gate::pass))
-        .method_not_allowed_fallback(wrong_method);
+    let api = api.route_layer(from_fn_with_state(gate, gate::pass)).method_not_allowed_fallback(wrong_method);
     let api = match gate::cors(&node.settings.cors_origins) {
         Some(cors) => api.layer(cors),
         None => api,

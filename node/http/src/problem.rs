@@ -8,21 +8,22 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use quorate_node::service::describe::{Describe, Description};
 use quorate_node::service::reason::Reason;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 pub const MEDIA_TYPE: &str = "application/problem+json";
 
 pub type Result<T, E = Problem> = std::result::Result<T, E>;
 
 /// A failed request.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Problem {
     status: StatusCode,
-    description: Description,
+    reason: Reason,
+    body: Box<ProblemBody>,
 }
 
 /// An error (RFC 9457).
-#[derive(Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[cfg_attr(test, schema(as = Problem))]
 pub struct ProblemBody {
@@ -36,9 +37,9 @@ pub struct ProblemBody {
     /// What happened. The text may change; programs should use `reason` and `details`.
     detail: String,
     /// A stable code, such as `UNKNOWN_QUEUE`.
-    reason: &'static str,
+    reason: String,
     /// What to do about it.
-    action: &'static str,
+    action: String,
     /// Whether the same request may succeed later.
     retry: bool,
     /// The facts of the error, such as `field` or `queue`.
@@ -58,6 +59,11 @@ impl Problem {
             Reason::Unauthenticated => "send `Authorization: Bearer TOKEN`, or a user and password (Basic)",
             Reason::Unknown => "retry; with an Idempotency-Key the request takes effect only once",
             Reason::NotLeader => "retry: this node could not reach the leader to forward the request",
+            Reason::PartitionRequired => "add ?partition=K, for K from 0 to one less than details.partitions",
+            Reason::TooFewPartitions => "ask an administrator to PUT /v1/namespaces/{name}/partitions",
+            Reason::InTransit => {
+                "do not send it again: it takes effect when the other partition is available"
+            }
             _ => description.action,
         };
         let is_key = description.details.iter().any(|(_, value)| value == "Idempotency-Key");
@@ -65,7 +71,20 @@ impl Problem {
             Reason::Invalid if is_key => StatusCode::UNPROCESSABLE_ENTITY,
             reason => status(reason),
         };
-        Self { status, description }
+        let Description { reason, message, action, details } = description;
+        let (first, rest) = reason.name().split_at(1);
+        let body = ProblemBody {
+            kind: format!("urn:quorate:reason:{}", reason.name()),
+            title: format!("{first}{}", rest.to_lowercase().replace('_', " ")),
+            status: status.as_u16(),
+            detail: message,
+            reason: reason.name().into(),
+            action: action.into(),
+            // HTTP has no session in which a repeat of a committed request would only wait.
+            retry: reason.retry() && reason != Reason::InTransit,
+            details: details.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
+        };
+        Self { status, reason, body: Box::new(body) }
     }
 
     pub fn new(reason: Reason, message: impl Into<String>) -> Self {
@@ -74,6 +93,10 @@ impl Problem {
 
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(Reason::Invalid, message)
+    }
+
+    pub fn internal(error: impl std::fmt::Display) -> Self {
+        Self::new(Reason::Internal, error.to_string())
     }
 
     /// A field, parameter or header is invalid.
@@ -85,35 +108,57 @@ impl Problem {
         Self { status, ..self }
     }
 
-    pub fn action(self, action: &'static str) -> Self {
-        Self { description: self.description.action(action), ..self }
+    pub fn action(mut self, action: &'static str) -> Self {
+        self.body.action = action.into();
+        self
     }
 
     pub fn reason(&self) -> Reason {
-        self.description.reason
+        self.reason
+    }
+
+    /// What another handler has answered.
+    pub fn relayed(status: StatusCode, body: ProblemBody) -> Self {
+        let reason = Reason::ALL.iter().copied().find(|reason| reason.name() == body.reason);
+        Self { status, reason: reason.unwrap_or(Reason::Internal), body: Box::new(body) }
+    }
+
+    pub fn in_partition(mut self, partition: u32) -> Self {
+        self.body.detail = format!("partition {partition}: {}", self.body.detail);
+        self.body.details.insert("partition".into(), partition.to_string());
+        self
+    }
+
+    /// Some partitions were changed, so the status must not say that nothing happened.
+    pub fn after_changing(self, partitions: usize) -> Self {
+        let detail = format!("done in only {partitions} of the partitions; {}", self.body.detail);
+        let mut problem = match self.is_temporary() {
+            true => Self::new(Reason::Unknown, "").action("repeat the request, or send it with ?partition="),
+            false => self.clone(),
+        };
+        (problem.body.detail, problem.body.details) = (detail, self.body.details);
+        problem
+    }
+
+    /// The number of the queue's partitions, if the request had to name one.
+    pub fn partitions(&self) -> Option<u32> {
+        self.body.details.get("partitions").filter(|_| self.reason == Reason::PartitionRequired)?.parse().ok()
+    }
+
+    pub fn is_temporary(&self) -> bool {
+        self.body.retry || self.reason == Reason::WrongShard
     }
 
     pub fn into_body(self) -> ProblemBody {
-        let Description { reason, message, action, details } = self.description;
-        let (first, rest) = reason.name().split_at(1);
-        ProblemBody {
-            kind: format!("urn:quorate:reason:{}", reason.name()),
-            title: format!("{first}{}", rest.to_lowercase().replace('_', " ")),
-            status: self.status.as_u16(),
-            detail: message,
-            reason: reason.name(),
-            action,
-            retry: reason.retry(),
-            details: details.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
-        }
+        ProblemBody { status: self.status.as_u16(), ..*self.body }
     }
 }
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let (status, reason) = (self.status, self.description.reason);
+        let (status, reason, retry) = (self.status, self.reason, self.body.retry);
         let mut response = (status, [(CONTENT_TYPE, MEDIA_TYPE)], Json(self.into_body())).into_response();
-        if reason.retry() {
+        if retry {
             response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }
         if reason == Reason::Unauthenticated {
@@ -127,7 +172,10 @@ impl IntoResponse for Problem {
 
 fn status(reason: Reason) -> StatusCode {
     match reason {
-        Reason::Invalid | Reason::OutOfRange => StatusCode::BAD_REQUEST,
+        Reason::InTransit => StatusCode::ACCEPTED,
+        Reason::Invalid | Reason::OutOfRange | Reason::PartitionRequired | Reason::CrossPartition => {
+            StatusCode::BAD_REQUEST
+        }
         Reason::Unauthenticated => StatusCode::UNAUTHORIZED,
         Reason::PermissionDenied => StatusCode::FORBIDDEN,
         Reason::UnknownNamespace
@@ -164,6 +212,7 @@ fn status(reason: Reason) -> StatusCode {
         | Reason::VersionNotRead
         | Reason::WrongShard
         | Reason::ClientTooOld
+        | Reason::TooFewPartitions
         | Reason::MemberUnfit => StatusCode::CONFLICT,
         Reason::RevisionChanged | Reason::PreconditionFailed => StatusCode::PRECONDITION_FAILED,
         Reason::Overloaded => StatusCode::TOO_MANY_REQUESTS,

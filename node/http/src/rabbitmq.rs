@@ -4,8 +4,7 @@ use axum::Router;
 use axum::extract::{RawPathParams, RawQuery};
 use axum::response::Response;
 use axum::routing::get;
-use quorate_machine::read::{QueueSummary, Stat};
-use quorate_node::service::rates::Rates;
+use quorate_machine::reply::Refusal;
 use quorate_node::service::{Context, FIRST};
 use quorate_terms::names::namespace_of_vhost;
 use quorate_terms::routing::{AMQP_DURABLE_LABEL, AMQP_EXCLUSIVE_LABEL, RABBITMQ_VERSION};
@@ -14,6 +13,9 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::extract::Caller;
+use crate::json::stats::Stats;
+use crate::partitions::summaries::{self, Selection, Sub, Summary};
+use crate::partitions::{Outcome, Partial, declared};
 use crate::problem::{Problem, Result};
 use crate::route::Node;
 
@@ -52,7 +54,7 @@ async fn enter(caller: &Caller, vhost: &str) -> Result<Context> {
 async fn walk(
     caller: &Caller,
     vhost: Option<&str>,
-    mut each: impl FnMut(&Context, &str, &Stat, Rates),
+    mut each: impl FnMut(&Context, &str, &Sub) + Send,
 ) -> Result<bool> {
     let (mut names, mut more) = (Vec::from_iter(vhost.map(str::to_owned)), vhost.is_none());
     while more {
@@ -66,54 +68,49 @@ async fn walk(
     }
     for name in names {
         let context = enter(caller, &name).await?;
-        let rates = caller.service().current_rates(&context);
-        let visit = |QueueSummary { name, subs }| {
+        let mut visit = |Summary { name, subs, .. }| {
             if let Some(sub) = subs.iter().find(|sub| sub.name == "default") {
-                each(&context, &name, &sub.stat, rates.of(&name, &sub.name));
+                each(&context, &name, sub);
             }
             true
         };
-        caller.service().summaries(&context, "", visit).await?;
+        summaries::walk((caller, &context), Selection::after(String::new()), Partial::NO, &mut visit).await?;
     }
     Ok(true)
 }
 
 /// As the gateway counts them: delayed and parked messages wait for no consumer.
-fn ready(stat: &Stat) -> u64 {
-    stat.ready + stat.retrying + stat.unseen
+fn ready(stats: &Stats, unseen: u64) -> u64 {
+    stats.ready + stats.retrying + unseen
 }
 
 fn totals(ready: u64, unacknowledged: u64) -> Value {
     json!({ "messages": ready + unacknowledged, "messages_ready": ready, "messages_unacknowledged": unacknowledged })
 }
 
-fn message_stats(rates: Rates) -> Value {
+fn message_stats(stats: &Stats) -> Value {
     json!({
-        "publish_details": { "rate": rates.published },
-        "ack_details": { "rate": rates.acknowledged },
-        "deliver_get_details": { "rate": rates.acknowledged + rates.failed },
+        "publish_details": { "rate": stats.published_per_second },
+        "ack_details": { "rate": stats.acknowledged_per_second },
+        "deliver_get_details": { "rate": stats.acknowledged_per_second + stats.failed_per_second },
     })
 }
 
-fn queue(context: &Context, name: &str, stat: &Stat, rates: Rates) -> Value {
-    let mut queue = totals(ready(stat), stat.leased);
+fn queue(context: &Context, name: &str, stat: &Stats, unseen: u64) -> Value {
+    let mut queue = totals(ready(stat, unseen), stat.leased);
     queue["name"] = name.into();
     queue["vhost"] = if context.namespace() == "default" { "/" } else { context.namespace() }.into();
     queue["state"] = "running".into();
     queue["consumers"] = stat.consumers.into();
     queue["message_bytes"] = stat.bytes.into();
-    queue["message_stats"] = message_stats(rates);
+    queue["message_stats"] = message_stats(stat);
     queue
 }
 
 async fn overview(caller: Caller) -> Result<Response> {
-    let ([mut queues, mut consumers, mut waiting, mut leased], mut sum) = ([0; 4], Rates::default());
-    let add = |_: &Context, _: &str, stat: &Stat, rates: Rates| {
-        (queues, consumers) = (queues + 1, consumers + u64::from(stat.consumers));
-        (waiting, leased) = (waiting + ready(stat), leased + stat.leased);
-        sum.published += rates.published;
-        sum.acknowledged += rates.acknowledged;
-        sum.failed += rates.failed;
+    let (mut queues, mut unseen, mut sum) = (0_u64, 0, Stats::default());
+    let add = |_: &Context, _: &str, sub: &Sub| {
+        (queues, unseen, sum) = (queues + 1, unseen + sub.unseen, sum.plus(sub.stats));
     };
     let has_totals = walk(&caller, None, add).await?;
     let mut shown = json!({
@@ -124,9 +121,9 @@ async fn overview(caller: Caller) -> Result<Response> {
         "cluster_name": "quorate",
     });
     if has_totals {
-        shown["object_totals"] = json!({ "queues": queues, "consumers": consumers });
-        shown["queue_totals"] = totals(waiting, leased);
-        shown["message_stats"] = message_stats(sum);
+        shown["object_totals"] = json!({ "queues": queues, "consumers": sum.consumers });
+        shown["queue_totals"] = totals(ready(&sum, unseen), sum.leased);
+        shown["message_stats"] = message_stats(&sum);
     }
     caller.large(&shown)
 }
@@ -142,10 +139,10 @@ async fn list_queues(caller: Caller, path: RawPathParams, RawQuery(query): RawQu
         return Err(Problem::field("page", format!("must be at least 1, and page_size 1 to {QUEUES_MAX}")));
     };
     let (mut items, mut total, mut matching) = (Vec::new(), 0, 0_usize);
-    let add = |context: &Context, name: &str, stat: &Stat, rates| {
+    let add = |context: &Context, name: &str, sub: &Sub| {
         total += 1;
         if pattern.is_match(name) {
-            items.extend((matching / size == before).then(|| queue(context, name, stat, rates)));
+            items.extend((matching / size == before).then(|| queue(context, name, &sub.stats, sub.unseen)));
             matching += 1;
         }
     };
@@ -170,9 +167,26 @@ async fn list_queues(caller: Caller, path: RawPathParams, RawQuery(query): RawQu
 async fn show_queue(caller: Caller, path: RawPathParams) -> Result<Response> {
     let [vhost, name] = ["vhost", "name"].map(|key| parameter(&path, key).unwrap_or_default());
     let (context, service) = (enter(&caller, vhost).await?, caller.service());
-    let (declared, _) = service.declared_queue(&context, name).await?;
-    let (stat, _) = service.stat(&context, name, String::new()).await?;
-    let mut shown = queue(&context, name, &stat, service.current_rates(&context).of(name, "default"));
+    let declared = declared(&caller, &context, name).await?;
+    let (stats, unseen) = match Outcome::of(service.stat(&context, name, String::new()).await)? {
+        Outcome::Done((stat, _)) => {
+            (Stats::new(&stat, service.current_rates(&context).of(name, "default")), stat.unseen)
+        }
+        Outcome::Partitioned(_) => {
+            let mut found = None;
+            let mut keep = |queue: Summary| {
+                found = queue.subs.into_iter().find(|sub| sub.name == "default");
+                false
+            };
+            // A prefix of the name comes shortly before it.
+            let after = name[..name.floor_char_boundary(name.len().saturating_sub(1))].to_owned();
+            let wanted = Selection { after, names: &|it| it == name, at_once: 1 };
+            summaries::walk((&caller, &context), wanted, Partial::NO, &mut keep).await?;
+            let sub = found.ok_or_else(|| Refusal::UnknownSubscription("default".into()))?;
+            (sub.stats, sub.unseen)
+        }
+    };
+    let mut shown = queue(&context, name, &stats, unseen);
     let labels = &declared.options.labels;
     let label = |name| labels.iter().find(|label| label.name == name).map(|label| &*label.value);
     shown["type"] = label("x-queue-type").unwrap_or("classic").into();

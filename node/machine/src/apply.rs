@@ -13,6 +13,7 @@ use crate::reply::{Outcome, Refusal, Reply};
 use crate::store::{Read, Store, StoreError};
 use crate::subs::{assign, ready_limit, trace};
 use crate::tables::time;
+use crate::transit::Placing;
 use crate::tx::{Finished, Tx};
 use crate::versions::{self, ApplyError, Versions};
 use crate::work::{Budget, Step};
@@ -90,7 +91,7 @@ fn within<S: Store>(
         }
         replies.push(outcome);
     }
-    tx.caller = 0;
+    (tx.caller, tx.placing) = (0, Placing::default());
     deferred::write(&mut tx)?;
     ops::forward(&mut tx)?;
     assign::assign_all(&mut tx)?;
@@ -139,6 +140,7 @@ fn carry_out<S: Store>(tx: &mut Tx<'_, S>, op: Op) -> Result<Outcome, StoreError
     if let Err(refusal) = validate(&op, tx.version) {
         return Ok(Err(refusal));
     }
+    (tx.placing, tx.sent.span) = (Placing::of(&op), None);
     match deferred::apply(tx, op) {
         Ok(reply) => Ok(Ok(reply)),
         Err(Stop::Refused(refusal)) => Ok(Err(refusal)),

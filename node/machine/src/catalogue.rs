@@ -73,9 +73,10 @@ impl Catalogue {
         Some(&self.placements[at])
     }
 
-    /// The shard that holds a namespace, or would if it existed.
+    /// The shard that holds a namespace or partition, or would if it existed.
     pub fn shard_of(&self, namespace: &str) -> u32 {
-        self.placement(namespace).and_then(|placement| placement.shards.first().copied()).unwrap_or(0)
+        let placement = self.placement(quorate_terms::partitions::stored(namespace));
+        placement.and_then(|placement| placement.shards.first().copied()).unwrap_or(0)
     }
 
     /// The commands that turn `copy` into this catalogue. `steps` is [`Progress::steps`] of the copy.

@@ -76,4 +76,6 @@ pub enum Effect {
         /// The consumer session.
         consumer: u64,
     },
+    /// The outboxes to other partitions have changed.
+    InTransit,
 }

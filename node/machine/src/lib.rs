@@ -51,6 +51,7 @@ pub mod store;
 mod subs;
 pub mod tables;
 mod tombstone;
+mod transit;
 mod tx;
 mod undo;
 mod validate;

@@ -121,3 +121,14 @@ pub const SYNC_RECORDS_MAX: usize = 128;
 
 /// The encoded list of nodes and shards, in bytes.
 pub const LAYOUT_BYTES_MAX: usize = 512 << 10;
+
+/// An outbox to another partition with this many bytes, or [`PENDING_COPIES_MAX`] messages, refuses more.
+pub const TRANSIT_BYTES_MAX: u64 = 64 << 20;
+/// Changes of a namespace's partitioned queues that some partition does not have yet.
+pub const DEFINITIONS_IN_TRANSIT_MAX: u64 = 1024;
+/// An entry that has made more parcels postpones the commands that would add some.
+pub const ENTRY_PARCELS_MAX: u64 = 2048;
+/// Parcels that one command relays or trims.
+pub const RELAY_PARCELS_MAX: usize = 256;
+/// Bytes that one command relays, unless its first parcel is larger.
+pub const RELAY_BYTES: usize = 256 << 10;

@@ -9,7 +9,7 @@ use crate::tables::key::NAMESPACE_DEFAULT;
 use crate::tables::{Key, QueueId, SubId, Table, key, row};
 
 pub(crate) fn namespace(rows: &impl Read, name: &str) -> Result<u32, Stop> {
-    let name = Name::or_default("namespace", name)?;
+    let name = Name::namespace("namespace", name)?;
     find_namespace(rows, name)?.ok_or_else(|| Refusal::UnknownNamespace(name.as_str().into()).into())
 }
 
@@ -21,12 +21,51 @@ pub(crate) fn find_namespace(rows: &impl Read, name: Name<'_>) -> Result<Option<
     }
 }
 
+/// A queue, for a request that concerns its messages or consumers.
 pub(crate) fn queue(rows: &impl Read, namespace_name: &str, name: &str) -> Result<QueueId, Stop> {
-    let (namespace, name) = (namespace(rows, namespace_name)?, Name::queue("queue", name)?);
-    match row::get_u64(rows, &key::queue_name(namespace, name))? {
-        Some(queue) => Ok(QueueId { namespace, queue }),
-        None => Err(Refusal::UnknownQueue(name.as_str().into()).into()),
+    Ok(in_partition(whole_queue(rows, namespace_name, name)?, namespace_name, name)?)
+}
+
+/// Refuses a partitioned queue unless the request names a partition, so that none sees a part by mistake.
+pub(crate) fn in_partition(
+    found: (QueueId, u32),
+    namespace_name: &str,
+    name: &str,
+) -> Result<QueueId, Refusal> {
+    match found {
+        (_, partitions @ 1..) if !namespace_name.contains('@') => {
+            Err(Refusal::PartitionRequired { queue: name.into(), partitions })
+        }
+        (id, _) => Ok(id),
     }
+}
+
+/// A queue and the number of its partitions, for a request that any partition can serve.
+pub(crate) fn whole_queue(
+    rows: &impl Read,
+    namespace_name: &str,
+    name: &str,
+) -> Result<(QueueId, u32), Stop> {
+    let (namespace, name) = (namespace(rows, namespace_name)?, Name::queue("queue", name)?);
+    find_partitioned(rows, namespace, name)?.ok_or_else(|| Refusal::UnknownQueue(name.as_str().into()).into())
+}
+
+pub(crate) fn find_queue(
+    rows: &impl Read,
+    namespace: u32,
+    name: Name<'_>,
+) -> Result<Option<QueueId>, StoreError> {
+    Ok(find_partitioned(rows, namespace, name)?.map(|(id, _)| id))
+}
+
+pub(crate) fn find_partitioned(
+    rows: &impl Read,
+    namespace: u32,
+    name: Name<'_>,
+) -> Result<Option<(QueueId, u32)>, StoreError> {
+    let found =
+        rows.get(&key::queue_name(namespace, name))?.as_deref().map(row::to_queue_name).transpose()?;
+    Ok(found.map(|(queue, partitions)| (QueueId { namespace, queue }, partitions)))
 }
 
 pub(crate) fn sub(rows: &impl Read, queue: QueueId, name: &str) -> Result<SubId, Stop> {

@@ -39,6 +39,9 @@ pub struct Message {
     /// 0 to 127; the highest goes first.
     #[prost(uint32, tag = "10")]
     pub priority: u32,
+    /// Its partition, if its producer chose one. Since version 6.
+    #[prost(uint32, optional, tag = "11")]
+    pub partition: Option<u32>,
 }
 
 impl Message {
@@ -80,6 +83,8 @@ pub const EXPIRES: u32 = 4;
 pub const PRIORITISED: u32 = 8;
 /// It has an id.
 pub const IDENTIFIED: u32 = 32;
+/// Its producer chose its partition.
+pub const ASSIGNED: u32 = 64;
 
 /// What there is in a message that a queue has to look at: for [`crate::command::Publish::attributes`].
 pub fn attributes(message: &Message) -> u32 {
@@ -89,4 +94,5 @@ pub fn attributes(message: &Message) -> u32 {
         | flag(message.ttl_ms != 0, EXPIRES)
         | flag(message.priority != 0, PRIORITISED)
         | flag(!message.id.is_empty(), IDENTIFIED)
+        | flag(message.partition.is_some(), ASSIGNED)
 }

@@ -1,6 +1,7 @@
 //! Validated name types. A value of one of these types always satisfies its naming rule.
 
 use quorate_terms::names::{is_name, is_queue_name};
+use quorate_terms::partitions;
 
 use crate::limits::{
     KV_KEY_BYTES_MAX, NAME_BYTES_MAX, PRODUCER_NAME_BYTES_MAX, QUEUE_NAME_BYTES_MAX, SESSION_NAME_BYTES,
@@ -44,6 +45,22 @@ impl<'a> Name<'a> {
     /// The same, where an empty name means `default`.
     pub(crate) fn or_default(field: &'static str, name: &'a str) -> Result<Self, Refusal> {
         if name.is_empty() { Ok(Name::DEFAULT) } else { Self::of(field, name) }
+    }
+
+    /// The name under which a namespace or one of its partitions is stored. An empty one means `default`.
+    pub(crate) fn namespace(field: &'static str, name: &'a str) -> Result<Self, Refusal> {
+        match partitions::split(name) {
+            (plain, None | Some(0)) => Self::or_default(field, plain),
+            (plain, Some(_)) => Self::of(field, plain).map(|_| Self(name)),
+        }
+    }
+
+    /// The same, where `name` has to be the stored one.
+    pub(crate) fn stored_namespace(field: &'static str, name: &'a str) -> Result<Self, Refusal> {
+        match partitions::split(name) {
+            (_, Some(1..)) => Self::namespace(field, name),
+            _ => Self::of(field, name),
+        }
     }
 
     /// The name of a queue or an exchange.

@@ -20,8 +20,8 @@ use crate::{lookup, outbox, quotas, receipts};
 /// # Errors
 /// The store failed.
 pub fn is_limited(store: &impl Read, namespace: &str, queue: &str) -> Result<Option<bool>, StoreError> {
-    let id = match lookup::queue(store, namespace, queue) {
-        Ok(id) => id,
+    let id = match lookup::whole_queue(store, namespace, queue) {
+        Ok((id, _)) => id,
         Err(Stop::Refused(_)) => return Ok(None),
         Err(Stop::Store(error)) => return Err(error),
     };
@@ -32,11 +32,11 @@ pub fn is_limited(store: &impl Read, namespace: &str, queue: &str) -> Result<Opt
 }
 
 pub(crate) fn queue(store: &impl Read, namespace: &str, queue: &str) -> Result<(), Stop> {
-    lookup::queue(store, namespace, queue).map(drop)
+    lookup::whole_queue(store, namespace, queue).map(drop)
 }
 
 pub(crate) fn sub(store: &impl Read, namespace: &str, queue: &str, sub: &str) -> Result<(), Stop> {
-    let queue = lookup::queue(store, namespace, queue)?;
+    let (queue, _) = lookup::whole_queue(store, namespace, queue)?;
     lookup::sub(store, queue, sub).map(drop)
 }
 
@@ -54,10 +54,10 @@ fn session(store: &impl Read, producer: u64, epoch: u64) -> Result<Option<Produc
 }
 
 pub(crate) fn publish(store: &impl Read, command: &Publish) -> Result<(), Stop> {
-    let queue = lookup::queue(store, &command.namespace, &command.queue)?;
+    let (queue, partitions) = lookup::whole_queue(store, &command.namespace, &command.queue)?;
     let session = session(store, command.producer, command.epoch)?;
     // What is sent again gets its receipts, whether there is room or not.
-    if session.is_some_and(|row| command.first_seq <= row.last_seq) {
+    if session.is_some_and(|row| command.first_seq <= row.last_seq) || may_leave(partitions) {
         return Ok(());
     }
     room(store, queue, command.attributes, &command.lengths)
@@ -66,7 +66,8 @@ pub(crate) fn publish(store: &impl Read, command: &Publish) -> Result<(), Stop> 
 pub(crate) fn transact(store: &impl Read, command: &Transact) -> Result<(), Stop> {
     let row = session(store, command.producer, command.epoch)?;
     let is_known = row.is_some() && receipts::stored(store, command.producer, command.seq)?.is_some();
-    if is_known {
+    // Other partitions than the first pass on what is for queues that they lack.
+    if is_known || matches!(quorate_terms::partitions::split(&command.namespace), (_, Some(1..))) {
         return Ok(());
     }
     for PublishTo { queue, lengths, attributes, .. } in command
@@ -74,13 +75,18 @@ pub(crate) fn transact(store: &impl Read, command: &Transact) -> Result<(), Stop
         .iter()
         .filter(|to| !["", quorate_terms::routing::EXCHANGES].contains(&to.queue.as_str()))
     {
-        let id = lookup::queue(store, &command.namespace, queue)?;
+        let (id, partitions) = lookup::whole_queue(store, &command.namespace, queue)?;
         // What it settles may make room for what it publishes.
-        if command.settle.is_empty() {
+        if command.settle.is_empty() && !may_leave(partitions) {
             room(store, id, *attributes, lengths)?;
         }
     }
     Ok(())
+}
+
+/// Messages for other partitions need no room in this one.
+fn may_leave(partitions: u32) -> bool {
+    partitions > 0
 }
 
 /// Refuses what there is no room for. A message with an id may be there already, and need none.

@@ -184,7 +184,7 @@ pub enum Refusal {
         /// How much is allowed.
         limit: u64,
     },
-    /// The entry has done enough routing for this namespace. The leader proposes the command again.
+    /// The entry has done enough routing or relaying. The command can be proposed again.
     #[error("the leader is busy routing messages of this namespace")]
     Postponed,
     /// Too many dead letters or other copies wait for their targets.
@@ -197,6 +197,43 @@ pub enum Refusal {
         messages: u64,
         /// Their size.
         bytes: u64,
+    },
+    /// Too many messages wait for another partition.
+    #[error(
+        "the queue is full: {messages} messages ({bytes} bytes) are waiting for partition {partition}; \
+         `quorate queue show` says why"
+    )]
+    TransitFull {
+        /// Their target.
+        partition: u32,
+        /// How many wait.
+        messages: u64,
+        /// Their size.
+        bytes: u64,
+    },
+    /// The request would act on only one of a queue's partitions, and names none.
+    #[error("queue {queue:?} has {partitions} partitions, and this request needs one of them")]
+    PartitionRequired {
+        /// The queue.
+        queue: String,
+        /// How many it has.
+        partitions: u32,
+    },
+    /// The namespace has fewer partitions than a queue is to have.
+    #[error("the namespace has fewer than {0} partitions")]
+    TooFewPartitions(u32),
+    /// A transaction uses KV keys beside a lease of a queue that places keys differently.
+    #[error(
+        "the namespace's local KV keys are spread over {keys} partitions, but queue {queue:?} has {partitions}, \
+         so a key would have two values"
+    )]
+    CrossPartition {
+        /// The queue of the lease.
+        queue: String,
+        /// How many partitions it has.
+        partitions: u32,
+        /// How many the queues have that may use local keys.
+        keys: u32,
     },
     /// A subscription's `max_lag` is reached.
     #[error("subscription {subscription} is full: {holds} of {limit} messages, and the publish adds {more}")]

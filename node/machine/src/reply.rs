@@ -54,6 +54,22 @@ pub enum Reply {
         /// Positions of the messages, in order.
         positions: Vec<PositionRun>,
     },
+    /// To [`crate::command::Publish`], if some of its messages belong to other partitions.
+    Relaying {
+        /// Positions of the messages, in order.
+        positions: Vec<PositionRun>,
+        /// Those that may be in transit.
+        transit: Span,
+    },
+    /// To [`crate::command::Relay`].
+    Relayed {
+        /// The partition has everything below this number.
+        next: u64,
+        /// Why it takes no more now, unless only the entry was full.
+        blocked: Option<Box<Refusal>>,
+        /// What it has passed on to other partitions.
+        onward: Option<Span>,
+    },
     /// To [`crate::command::Transact`].
     Transacted(Transacted),
     /// To [`crate::command::Attach`].
@@ -118,7 +134,7 @@ pub struct ProducerOpened {
 /// `count` consecutive positions. Like all that a receipt is made of, its encoding is frozen.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
 pub struct PositionRun {
-    /// The first of them.
+    /// The first of them; 0: they were relayed, and have their positions in other partitions.
     #[prost(uint64, tag = "1")]
     pub first_position: u64,
     /// How many.
@@ -127,6 +143,13 @@ pub struct PositionRun {
     /// The queue had them already: from an earlier attempt, or by their ids.
     #[prost(bool, tag = "3")]
     pub duplicate: bool,
+}
+
+impl PositionRun {
+    /// The position of the message that would continue the run.
+    pub fn end(&self) -> u64 {
+        if self.first_position == 0 { 0 } else { self.first_position + u64::from(self.count) }
+    }
 }
 
 /// A transaction was carried out.
@@ -152,6 +175,31 @@ pub struct Transacted {
     /// [`crate::read::is_fanning_out`].
     #[prost(uint64, tag = "6")]
     pub fan_out: u64,
+    /// Its messages for other partitions: see [`crate::read::in_transit`].
+    #[prost(message, optional, tag = "7")]
+    pub transit: Option<Span>,
+}
+
+/// The numbers that a shard gave to messages for other partitions.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
+pub struct Span {
+    /// The lowest.
+    #[prost(uint64, tag = "1")]
+    pub first: u64,
+    /// The highest.
+    #[prost(uint64, tag = "2")]
+    pub last: u64,
+}
+
+impl Span {
+    /// The smallest span that covers both.
+    pub fn join(one: Option<Self>, other: Option<Self>) -> Option<Self> {
+        let both = |one: Self, other: Self| Self {
+            first: one.first.min(other.first),
+            last: one.last.max(other.last),
+        };
+        one.into_iter().chain(other).reduce(both)
+    }
 }
 
 /// Where messages went.

@@ -18,6 +18,7 @@ use crate::slots::Slots;
 use crate::store::{Read, Store, StoreError};
 use crate::tables::row::{self, Caller, Consumer, Event, Lane, Namespace, Producer, Queue, Sub, Unsent};
 use crate::tables::{Key, LaneId, QueueId, SubId, key, time};
+use crate::transit::{Placing, Sent};
 use crate::work::{Budget, Kind, Step, rows_per_message};
 
 pub(crate) struct Tx<'a, S: Store> {
@@ -42,6 +43,8 @@ pub(crate) struct Tx<'a, S: Store> {
     pub(crate) tenants: BTreeSet<(SubId, u64)>,
     /// Rows that transactions through exchanges have touched, by namespace.
     pub(crate) routed: BTreeMap<u32, u64>,
+    pub(crate) placing: Placing,
+    pub(crate) sent: Sent,
     /// See [`Tx::has_unsent`].
     pub(crate) some_unsent: Option<bool>,
     /// See [`Tx::numbers_from`].
@@ -95,6 +98,8 @@ impl<'a, S: Store> Tx<'a, S> {
             receipts: Receipts::default(),
             tenants: BTreeSet::new(),
             routed: BTreeMap::new(),
+            placing: Placing::default(),
+            sent: Sent::default(),
             some_unsent: None,
             numbers_from: None,
             budget,
@@ -137,7 +142,7 @@ impl<'a, S: Store> Tx<'a, S> {
         self.producers.begin();
         self.lanes.begin();
         let (effects, steps, traced) = (self.effects.len(), self.steps.len(), self.traced.len());
-        let unsent = self.unsent.len();
+        let (unsent, span) = (self.unsent.len(), self.sent.span);
         let done = work(self);
         if matches!(done, Err(Stop::Refused(_))) && !planted(Bug::TransactionHalf) {
             self.rows.take_back()?;
@@ -151,6 +156,7 @@ impl<'a, S: Store> Tx<'a, S> {
             self.steps.truncate(steps);
             self.traced.truncate(traced);
             self.unsent.truncate(unsent);
+            self.sent.span = span;
         }
         self.rows.keep()?;
         self.namespaces.keep();

@@ -41,7 +41,7 @@ pub const EXCHANGES: u32 = 5;
 /// dead-letter exchanges have several owners, and pass to the user who deletes one. A large fan-out takes
 /// several entries and stores a large body once. Exchanges and bindings count against the byte quota. Adds
 /// limits on ready messages, single active consumers, consumer priorities, delaying exchanges, quotas for
-/// keys, and the catalogue of shards.
+/// keys, the catalogue of shards, and partitioned queues.
 pub const OUTBOXES: u32 = 6;
 
 /// The versions of entries and rows that a program reads and writes.

@@ -4,7 +4,7 @@
 //! A weight counts rows, as [`crate::limits::ENTRY_ROWS`] does. Work that a full entry defers to the next one
 //! (scans, leases, due timers) has no weight.
 
-use crate::command::{Outcome, SettleRange, Transact};
+use crate::command::{Cargo, Outcome, Relay, SettleRange, Transact};
 use crate::limits::ENTRY_ROWS;
 use crate::message::{EXPIRES, IDENTIFIED};
 use crate::work::rows_per_message;
@@ -56,6 +56,14 @@ pub(crate) fn transaction(command: &Transact) -> u64 {
         + publishes
         + (command.put.len() + command.reports.len()) as u64 * PUT_ROWS
         + command.require.len() as u64 * REQUIRE_ROWS
+}
+
+pub(crate) fn relay(command: &Relay) -> u64 {
+    let messages: u64 = command.parcels.iter().map(|one| batch(one.lengths.len(), one.attributes)).sum();
+    // A definition touches the subscriptions that it lists, and each takes some bytes of it.
+    let definitions = command.parcels.iter().map(|one| 4 * SMALL + one.messages.len() as u64).sum();
+    // It stops when the entry is full.
+    WHOLE_ENTRY.min(if command.cargo() == Cargo::Definitions { definitions } else { messages })
 }
 
 #[cfg(test)]

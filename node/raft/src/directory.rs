@@ -9,9 +9,11 @@ use bytes::{Bytes, BytesMut};
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
-use quorate_proto::peer::v1::FetchRequest;
 use quorate_proto::peer::v1::directory_client::DirectoryClient;
-pub use quorate_proto::peer::v1::{NamespaceUsage, NodeReport, ReplicaReport, ReportResponse, ShardRequest};
+use quorate_proto::peer::v1::{FetchRequest, RelayRequest};
+pub use quorate_proto::peer::v1::{
+    NamespaceUsage, NodeReport, RelayResponse, ReplicaReport, ReportResponse, ShardRequest,
+};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
@@ -25,6 +27,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 const SLOW_TIMEOUT: Duration = Duration::from_secs(5);
 /// For each part of a backup.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(60);
+/// A relay gets another second for so many bytes, since its link may be slow.
+const RELAY_BYTES_PER_SECOND: usize = 32 << 10;
 /// Addresses change, so all connections are dropped when there are more.
 const LINKS_MAX: usize = 256;
 
@@ -76,13 +80,27 @@ impl Links {
         Ok(self.within(addr, ANSWER_TIMEOUT, self.to(addr).usage(request)).await?.namespaces)
     }
 
+    /// Hands an encoded relay command to a shard's leader.
+    pub async fn relay(
+        &self,
+        addr: &str,
+        cluster_id: Bytes,
+        (command, is_probe): (Bytes, bool),
+    ) -> Result<RelayResponse, String> {
+        let deadline = SLOW_TIMEOUT + Duration::from_secs((command.len() / RELAY_BYTES_PER_SECOND) as u64);
+        self.within(addr, deadline, self.to(addr).relay(RelayRequest { cluster_id, command, is_probe })).await
+    }
+
     /// A shard's part of a backup. It has a connection of its own, so that it delays no report.
     pub async fn backup(
         &self,
         addr: &str,
-        request: ShardRequest,
+        requests: BoxStream<'static, ShardRequest>,
     ) -> Result<BoxStream<'static, Result<Bytes, String>>, String> {
-        let parts = self.within(addr, SLOW_TIMEOUT, self.connect(addr).backup(request)).await?;
+        let mut client = self.connect(addr);
+        // Boxed, because the compiler cannot prove that a generic streaming call is `Send`.
+        let call: futures::future::BoxFuture<'_, _> = Box::pin(client.backup(requests));
+        let parts = self.within(addr, SLOW_TIMEOUT, call).await?;
         let next = |mut parts: tonic::Streaming<quorate_proto::peer::v1::BackupPart>| async move {
             let part = tokio::time::timeout(BACKUP_TIMEOUT, parts.message()).await.map_err(|_| TIMED_OUT)?;
             Ok(part.map_err(|status| status.message().to_owned())?.map(|part| (part.data, parts)))

@@ -7,7 +7,7 @@ use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, 
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::{Registry, Unit};
 
-use crate::service::metrics::table::{Kind, Metric};
+use crate::service::metrics::table::{Kind, Metric, PARTITION};
 use crate::service::metrics::{Sample, Samples, Value};
 
 /// What [`page`] is.
@@ -44,7 +44,8 @@ impl Collector for Gathered {
             let mut metric = encoder.encode_descriptor(name, help, unit.as_ref(), of)?;
             for sample in of_metric {
                 let values = sample.labels.iter().map(String::as_str);
-                let labels: Vec<(&str, &str)> = labels.iter().copied().zip(values).collect();
+                let labels: Vec<(&str, &str)> =
+                    labels.iter().copied().zip(values).filter(|it| *it != (PARTITION, "")).collect();
                 match labels.is_empty() {
                     true => write(&mut metric, *kind, &sample.value)?,
                     false => write(&mut metric.encode_family(&labels)?, *kind, &sample.value)?,

@@ -2,6 +2,7 @@
 
 use futures::future::BoxFuture;
 use quorate_machine::catalogue::Catalogue;
+use quorate_machine::versions::OUTBOXES;
 
 use super::access::Principal;
 use super::access::credentials::Credentials;
@@ -96,8 +97,10 @@ impl Service {
                 self.check_open(id)?;
                 directory.await_copy(&served.shard, directory.catalogue().revision).await?;
             }
-            let context =
+            let mut context =
                 Context::new(principal, or_default(target.namespace().unwrap_or_default().into()), served);
+            context.is_legacy = matches!(target, Target::NamespaceIn(_, None));
+            self.check_version(&context).await?;
             self.let_ask(&context).await?;
             Ok(context)
         })
@@ -114,6 +117,7 @@ impl Service {
             return Err(Unavailable::WrongShard(right).into());
         }
         let context = first.in_namespace(&or_default(namespace));
+        self.check_version(&context).await?;
         self.let_ask(&context).await?;
         Ok(context)
     }
@@ -144,6 +148,23 @@ impl Service {
         match id == FIRST || self.0.directory.catalogue().layout.shard(id).is_some() {
             true => self.0.directory.redirect(id).await,
             false => Unavailable::UnknownShard(id),
+        }
+    }
+
+    /// Older nodes would refuse an entry that names a partition, while newer ones apply it.
+    async fn check_version(&self, context: &Context) -> Result<(), AdmitError> {
+        let Some(served) = context.served().ok().filter(|_| context.namespace().contains('@')) else {
+            return Ok(());
+        };
+        let is_active = || served.shard.replica.written_version() >= OUTBOXES;
+        if !is_active() {
+            served.shard.read(|_| ()).await?;
+        }
+        match is_active() {
+            true => Ok(()),
+            // A new data shard raises its version right after it has the catalogue.
+            false if served.shard.id() != FIRST => Err(Unavailable::NoQuorum.into()),
+            false => Err(Unavailable::NoPartitions.into()),
         }
     }
 

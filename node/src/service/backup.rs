@@ -8,27 +8,24 @@ use quorate_machine::command::Act;
 use quorate_raft::Throttle;
 use quorate_storage::backup::Backup;
 use tokio::sync::mpsc;
-use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::access::Need;
+use super::backup_cut::Part;
 use super::error::{Overload, QueryError, Unavailable};
 use super::{Context, Service};
-use crate::shards::{FIRST, Shard, ShardId};
+use crate::shards::Shard;
 
 /// Most bytes of one answer.
 const PIECE_BYTES: usize = 64 << 10;
 /// Answers that wait to be taken.
 const PIECES_AHEAD: usize = 8;
 /// A backup is given up when nothing of it is taken for so long.
-const TAKEN_WITHIN: Duration = Duration::from_secs(60);
+pub(super) const TAKEN_WITHIN: Duration = Duration::from_secs(60);
 /// How often it is looked whether a backup stands in the way.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How long a backup waits for a data shard to have a leader.
-const LEADER_WITHIN: Duration = Duration::from_secs(5);
-
-type Pieces = mpsc::Sender<Result<Bytes, QueryError>>;
+pub(super) type Pieces = mpsc::Sender<Result<Bytes, QueryError>>;
 
 impl Service {
     /// A backup of everything that was acknowledged before the call, at most so many bytes a second; 0: no
@@ -42,32 +39,18 @@ impl Service {
         bytes_per_second: u64,
     ) -> Result<impl Stream<Item = Result<Bytes, QueryError>> + use<>, QueryError> {
         self.query(context, [Need::Admin], |_| Ok(())).await?;
+        let turn = self.0.backups.clone().try_acquire_owned().map_err(|_| Overload::Backups)?;
         let (service, context) = (self.clone(), context.clone());
-        self.stream_backup(|pieces| async move {
+        Ok(self.stream_backup(|pieces| async move {
+            let _turn = turn;
             service.send_all(&context, Throttle::new(bytes_per_second), &pieces).await
-        })
+        }))
     }
 
-    /// One data shard's section of a backup, for the leader of shard 0.
-    ///
-    /// # Errors
-    /// As [`Self::backup`].
-    pub fn backup_part(
-        &self,
-        id: ShardId,
-    ) -> Result<impl Stream<Item = Result<Bytes, QueryError>> + use<>, QueryError> {
-        let (service, served) = (self.clone(), self.served(id).ok_or(Unavailable::NoQuorum)?);
-        self.stream_backup(|pieces| async move {
-            served.shard.read(|_| ()).await?;
-            service.send_shard(&served.shard, &mut Throttle::new(0), &pieces).await
-        })
-    }
-
-    fn stream_backup<F: Future<Output = Result<(), QueryError>> + Send + 'static>(
+    pub(super) fn stream_backup<F: Future<Output = Result<(), QueryError>> + Send + 'static>(
         &self,
         send: impl FnOnce(Pieces) -> F,
-    ) -> Result<ReceiverStream<Result<Bytes, QueryError>>, QueryError> {
-        let turn = self.0.backups.clone().try_acquire_owned().map_err(|_| Overload::Backups)?;
+    ) -> ReceiverStream<Result<Bytes, QueryError>> {
         let (pieces, taken) = mpsc::channel(PIECES_AHEAD + 1);
         let (stopping, sending) = (self.0.stopping.clone(), Box::pin(send(pieces.clone())));
         self.0.streams.spawn(async move {
@@ -79,94 +62,76 @@ impl Service {
                 () = pieces.closed() => Ok(()),
                 sent = sending => sent,
             };
-            drop(turn);
             if let Err(why) = sent {
                 last_word.send(Err(why));
             }
         });
-        Ok(ReceiverStream::new(taken))
+        ReceiverStream::new(taken)
     }
 
-    /// Shard 0 comes last, so that its catalogue knows every user and namespace of the others.
     async fn send_all(
         &self,
         context: &Context,
         mut throttle: Throttle,
         pieces: &Pieces,
     ) -> Result<(), QueryError> {
-        let (first, mut last) = (self.shard(context)?, FIRST);
+        let first = self.shard(context)?;
         self.note(context, Act::BackUpCluster, self.me()?.name.clone(), true).await;
-        let next = |last| {
-            let catalogue = self.0.directory.catalogue_with(first);
-            catalogue
-                .layout
-                .shards
-                .iter()
-                .find(|entry| entry.id > last && entry.has_served())
-                .map(|entry| entry.id)
-        };
-        while let Some(id) = next(last) {
-            self.send_data_shard(id, &mut throttle, pieces).await?;
-            last = id;
-        }
-        self.send_shard(first, &mut throttle, pieces).await
-    }
-
-    async fn send_data_shard(
-        &self,
-        id: ShardId,
-        throttle: &mut Throttle,
-        pieces: &Pieces,
-    ) -> Result<(), QueryError> {
-        let failed = |why: String| {
-            tracing::warn!("failed to back up shard {id}: {why}");
-            QueryError::from(Unavailable::ShardDown(id))
-        };
-        let deadline = Instant::now() + LEADER_WITHIN;
-        loop {
-            if let Some(served) = self.served(id)
-                && served.shard.read(|_| ()).await.is_ok()
-            {
-                return self.send_shard(&served.shard, throttle, pieces).await;
-            }
-            // Before the first bytes, another leader can still be asked.
-            let begun = async {
-                let mut part = self.0.directory.backup_of(id).await?;
-                Ok((part.next().await.transpose()?.ok_or("it sent nothing")?, part))
+        if self.0.directory.catalogue_with(first).layout.shards.is_empty() {
+            let sending = async {
+                let backup = Backup::of(first.state(), self.me()?.cluster_id).await.map_err(failed)?;
+                send_snapshot(backup, &mut throttle, pieces).await
             };
-            match begun.await {
-                Ok((first, mut part)) => {
-                    send(first, throttle, pieces).await?;
-                    while let Some(bytes) = part.next().await {
-                        send(bytes.map_err(failed)?, throttle, pieces).await?;
-                    }
-                    return Ok(());
-                }
-                Err(why) if Instant::now() >= deadline => return Err(failed(why)),
-                Err(_) => tokio::time::sleep(LOOK_INTERVAL).await,
-            }
+            return unless_in_the_way(first, sending).await;
         }
-    }
-
-    async fn send_shard(
-        &self,
-        shard: &Shard,
-        throttle: &mut Throttle,
-        pieces: &Pieces,
-    ) -> Result<(), QueryError> {
-        let failed = |e: quorate_storage::Error| QueryError::Internal(e.to_string());
+        let parts = self.cut(first).await?;
+        let all: Vec<_> = parts.iter().map(|part| part.steps.clone()).collect();
+        let keep_alive = async {
+            loop {
+                tokio::time::sleep(TAKEN_WITHIN / 4).await;
+                all.iter().for_each(|steps| _ = steps.try_send(false));
+            }
+        };
         let sending = async {
-            let mut backup = Backup::of(shard.state(), self.me()?.cluster_id).await.map_err(failed)?;
-            while let Some(bytes) = backup.next().await.map_err(failed)? {
-                send(bytes, throttle, pieces).await?;
+            for mut part in parts {
+                let _ = part.steps.send(true).await; // a part that has ended says why
+                while let Some(bytes) = part.pieces.next().await {
+                    send(bytes.map_err(|why| Part::failed(part.id, &why))?, &mut throttle, pieces).await?;
+                }
             }
             Ok(())
         };
         tokio::select! {
             biased;
             sent = sending => sent,
-            () = in_the_way(shard) => Err(Overload::BackupInTheWay.into()),
+            never = keep_alive => never,
         }
+    }
+}
+
+fn failed(e: quorate_storage::Error) -> QueryError {
+    QueryError::Internal(e.to_string())
+}
+
+pub(super) async fn send_snapshot(
+    mut backup: Backup,
+    throttle: &mut Throttle,
+    pieces: &Pieces,
+) -> Result<(), QueryError> {
+    while let Some(bytes) = backup.next().await.map_err(failed)? {
+        send(bytes, throttle, pieces).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn unless_in_the_way(
+    shard: &Shard,
+    sending: impl Future<Output = Result<(), QueryError>>,
+) -> Result<(), QueryError> {
+    tokio::select! {
+        biased;
+        sent = sending => sent,
+        () = in_the_way(shard) => Err(Overload::BackupInTheWay.into()),
     }
 }
 

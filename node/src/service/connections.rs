@@ -50,7 +50,8 @@ impl Service {
         let (of_namespace, of_user) = self.connections_max(context);
         let take = |whose: String, max| self.0.connections.take(whose, connection, max);
         let quota = Refusal::QuotaReached { what: "connections", limit: of_namespace };
-        let mut shares = vec![take(format!("namespace {}", context.namespace()), of_namespace).ok_or(quota)?];
+        let mut shares =
+            vec![take(format!("namespace {}", context.stored_namespace()), of_namespace).ok_or(quota)?];
         if let Principal::User(user) = context.principal() {
             shares.push(take(format!("user {}", user.name), of_user).ok_or(Overload::UserConnections)?);
         }

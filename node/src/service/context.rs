@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use quorate_machine::command::Op;
+use quorate_machine::reply::Refusal;
+use quorate_terms::partitions;
 
 use super::access::{Denied, Need, Principal};
-use super::error::Unavailable;
+use super::error::{CommandError, QueryError, Unavailable};
 use super::served::Served;
 use crate::shards::{FIRST, ShardId};
 
@@ -21,11 +23,13 @@ pub struct Context {
     is_vouched: bool,
     /// Commands that have an audit record get it.
     is_audited: bool,
+    /// The client knows neither shards nor partitions.
+    pub(super) is_legacy: bool,
 }
 
 impl Context {
     pub(super) fn new(principal: Principal, namespace: String, served: Option<Arc<Served>>) -> Self {
-        Self { principal, namespace, served, is_vouched: false, is_audited: true }
+        Self { principal, namespace, served, is_vouched: false, is_audited: true, is_legacy: false }
     }
 
     /// The same principal, in another namespace of the same shard.
@@ -47,14 +51,39 @@ impl Context {
         &self.principal
     }
 
-    /// The namespace.
+    /// The namespace, with its partition if the request names one: `shop@3`.
     pub fn namespace(&self) -> &str {
         &self.namespace
     }
 
+    /// The same without `@0`, which tells apart the partitions but not the ways to name them.
+    pub(super) fn stored_namespace(&self) -> &str {
+        partitions::stored(&self.namespace)
+    }
+
+    /// An error in terms that the client knows. To an older one, any new reason means that nothing was done.
+    pub(super) fn told(&self, error: CommandError) -> CommandError {
+        match error {
+            CommandError::InTransit(_) if self.is_legacy => CommandError::Unknown,
+            CommandError::Refused(Refusal::PartitionRequired { queue, .. }) if self.is_legacy => {
+                Unavailable::Partitioned(queue).into()
+            }
+            other => other,
+        }
+    }
+
+    pub(super) fn told_of_query(&self, error: QueryError) -> QueryError {
+        match error {
+            QueryError::Refused(Refusal::PartitionRequired { queue, .. }) if self.is_legacy => {
+                Unavailable::Partitioned(queue).into()
+            }
+            other => other,
+        }
+    }
+
     /// Whose share of the memory budgets the request uses: its namespace's, if the caller belongs there.
     pub fn owner(&self) -> &str {
-        if self.permit(Need::Something).is_ok() { &self.namespace } else { "" }
+        if self.permit(Need::Something).is_ok() { partitions::split(&self.namespace).0 } else { "" }
     }
 
     /// The shard that holds it.

@@ -20,6 +20,21 @@ pub(super) fn client_too_old(shard: ShardId) -> Description {
     Description::new(Reason::ClientTooOld, message).with([("shard", &shard)])
 }
 
+pub(super) fn partitioned(queue: &str) -> Description {
+    let message =
+        format!("queue {queue:?} is partitioned, and this client would see only one of its partitions");
+    Description::new(Reason::ClientTooOld, message).with([("queue", &queue)])
+}
+
+pub(super) fn no_partitions() -> Description {
+    Description::new(Reason::Invalid, "partitions need format version 6")
+        .action("run `quorate cluster upgrade finalize`")
+}
+
+pub(super) fn in_transit(why: &str) -> Description {
+    Description::new(Reason::InTransit, format!("the request is committed, but {why}"))
+}
+
 pub(super) fn unknown_shard(id: ShardId) -> Description {
     let message = match id {
         FIRST => "shard 0 is not a data shard: its replicas are the voting members".into(),

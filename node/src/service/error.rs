@@ -89,6 +89,8 @@ pub enum CommandError {
     Catalogue(CatalogueError),
     /// Leadership was lost after the command was proposed. It may or may not take effect.
     Unknown,
+    /// It is committed, but another partition lacks its messages or its definition so far, for this reason.
+    InTransit(String),
     /// An internal error.
     Internal(String),
 }
@@ -316,5 +318,11 @@ impl RaiseVersionError {
             RaiseError::NotChanged(NotChanged::NotLeader { leader }) => Self::Unavailable(leads(leader)),
             RaiseError::NotChanged(NotChanged::Unknown) => Self::Unknown,
         }
+    }
+}
+
+impl From<quorate_machine::read::ReadError> for CommandError {
+    fn from(e: quorate_machine::read::ReadError) -> Self {
+        QueryError::from(e).into()
     }
 }

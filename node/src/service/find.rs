@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use quorate_machine::command::Permission;
 use quorate_machine::message::Message;
 use quorate_machine::read::{Peeked, QueueSummary, State, Status};
+use quorate_machine::reply::Refusal;
 
 use super::access::{Need, Subject};
 use super::error::QueryError;
@@ -45,7 +46,7 @@ impl Service {
         after: &str,
     ) -> Result<(Vec<Matches>, Option<String>), QueryError> {
         let (mut sources, mut next) = (Vec::new(), None);
-        let collect = |QueueSummary { name, subs }| {
+        let collect = |QueueSummary { name, subs, .. }| {
             if context.permit(Need::To(Permission::Peek, Subject::Queue(&name))).is_ok() {
                 sources.extend(subs.into_iter().map(|sub| (name.clone(), sub.name, sub.stat.parked > 0)));
             }
@@ -59,6 +60,7 @@ impl Service {
                 Search { queue, subscription, text: text.into(), newest_first: true, ..Search::default() };
             match self.find_in(context, search, has_parked).await {
                 Ok(one) if one.is_complete && one.status.is_none() && one.messages.is_empty() => {}
+                Err(e @ QueryError::Refused(Refusal::PartitionRequired { .. })) => return Err(e),
                 // It was deleted meanwhile.
                 Err(QueryError::Refused(_)) => {}
                 one => found.push(one?),

@@ -98,7 +98,10 @@ impl Service {
             // queue.
             Err(
                 error @ (CommandError::Refused(_) | CommandError::NoSpace(_) | CommandError::Overload(_)),
-            ) => self.first_result(context, once, key).await?.ok_or(error)?,
+            ) => {
+                let first = self.first_result(context, once, key).await?.ok_or(error)?;
+                self.await_transit(context, first.transit, super::relay::CALL_WAIT).await.map(|()| first)?
+            }
             other => other?,
         };
         done.versions.pop();

@@ -14,11 +14,13 @@ pub mod admission;
 mod admit;
 mod authenticate;
 mod backup;
+mod backup_cut;
 pub mod cluster;
 pub mod connections;
 pub mod consume;
 mod context;
 pub mod describe;
+mod describe_refusals;
 mod describe_shards;
 pub mod diagnose;
 pub mod error;
@@ -32,6 +34,7 @@ pub mod leases;
 pub mod metrics;
 pub mod namespaces;
 pub mod parked;
+mod partitions;
 mod placed;
 pub mod process;
 pub mod produce;
@@ -43,6 +46,7 @@ pub mod read;
 pub mod reason;
 pub mod receive;
 pub mod recover;
+mod relay;
 mod routed;
 pub mod schedules;
 pub mod search;
@@ -285,8 +289,14 @@ impl Service {
             if let Some(refusal) = shard.precheck(&command).await? {
                 return Err(refusal.into());
             }
+            let defines = command.op().and_then(Op::defines).map(|(_, queue)| queue.to_owned());
             let pending = shard.take(command, Urgency::AtOnce, room).await?;
-            Ok(pending.answer().await.map_err(|e| shard.not_done(e))??)
+            let answer = pending.answer().await.map_err(|e| shard.not_done(e))?;
+            let reply = answer.map_err(|refusal| context.told(refusal.into()))?;
+            if let Some(queue) = defines {
+                self.await_definitions(context, &queue).await?;
+            }
+            Ok(reply)
         })
     }
 
@@ -328,7 +338,8 @@ impl Service {
             Err(e) => Err(e.into()),
         };
         let (found, applied_index) = self.shard(context)?.read(look_if_current).await?;
-        Ok((found?.ok_or(Unavailable::AccessChanged)?, applied_index))
+        let found = found.map_err(|e| context.told_of_query(e.into()))?;
+        Ok((found.ok_or(Unavailable::AccessChanged)?, applied_index))
     }
 }
 

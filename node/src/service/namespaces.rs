@@ -1,12 +1,16 @@
 //! Namespace management and quotas.
 
+use futures::future::try_join_all;
 use quorate_machine::command::{Placement, PutNamespace, Quotas};
 use quorate_machine::limits::PAGE_MAX;
-use quorate_machine::read::{self, NamespaceInfo};
+use quorate_machine::read::{self, NamespaceInfo, ReadError};
 use quorate_machine::reply::Refusal;
+use quorate_machine::store::Read;
+use quorate_terms::partitions::bind;
 
 use super::access::Need;
 use super::error::{CommandError, QueryError};
+use super::partitions::AT_ONCE;
 use super::{Context, Service, bounded};
 use crate::shards::{FIRST, ShardId};
 
@@ -33,6 +37,18 @@ pub struct Listed {
     pub shard: ShardId,
     /// False if that shard did not answer, so that the counts are unknown.
     pub is_available: bool,
+    /// The shard of each partition, from partition 0.
+    pub partition_shards: Vec<ShardId>,
+    /// Messages and definitions that wait for other partitions.
+    pub(super) in_transit: u64,
+}
+
+impl Listed {
+    /// One that this state holds.
+    pub(super) fn stored(state: &impl Read, shard: ShardId, info: NamespaceInfo) -> Result<Self, ReadError> {
+        let in_transit = read::outboxes(state, Some(&info.name))?.iter().map(|outbox| outbox.messages).sum();
+        Ok(Self { info, shard, is_available: true, partition_shards: vec![shard], in_transit })
+    }
 }
 
 impl NewQuotas {
@@ -54,6 +70,7 @@ impl Service {
         quotas: NewQuotas,
         partitions: u32,
     ) -> Result<ShardId, CommandError> {
+        check_plain(&name)?;
         let quotas = quotas.over(Quotas::default());
         match bounded("partitions", partitions, 0, 1)? {
             0 => self
@@ -76,7 +93,9 @@ impl Service {
         quotas: NewQuotas,
         revision: u64,
     ) -> Result<u64, CommandError> {
-        self.put(context, name, Some(quotas), revision).await
+        check_plain(name)?;
+        let revision = self.put(context, name, Some(quotas), revision).await?;
+        self.put_partitions(context, name, Some(quotas)).await.map(|()| revision)
     }
 
     /// Deletes a namespace that has no queues and no keys.
@@ -84,7 +103,38 @@ impl Service {
     /// # Errors
     /// See [`CommandError`].
     pub async fn delete_namespace(&self, context: &Context, name: &str) -> Result<(), CommandError> {
+        check_plain(name)?;
+        let look = |state: &quorate_storage::state::StateReader<'_>| {
+            Ok((read::partition_shards(state, name)?, read::placement(state, name)?))
+        };
+        let ((partitions, placed), _) = self.query(context, [Need::Admin], look).await?;
+        if !partitions.is_empty() && name != "default" {
+            // No partition goes while another is in use.
+            let mut all = self.list_placed(placed.into_iter().collect()).await;
+            if all.is_empty() {
+                let state = self.shard(context)?.state().read();
+                all.push(Listed::stored(&state, FIRST, read::namespace(&state, name)?)?);
+            }
+            all.extend(self.list_partitions(context, name).await?);
+            all.iter().try_for_each(Listed::check_empty)?;
+            self.put_partitions(context, name, None).await?;
+        }
         self.put(context, name, None, 0).await.map(drop)
+    }
+
+    /// Changes or deletes the hidden namespaces of the partitions after the first.
+    async fn put_partitions(
+        &self,
+        context: &Context,
+        name: &str,
+        quotas: Option<NewQuotas>,
+    ) -> Result<(), CommandError> {
+        let found = read::partition_shards(&self.shard(context)?.state().read(), name)?;
+        let hidden: Vec<String> = found.into_keys().rev().map(|partition| bind(name, partition)).collect();
+        for some in hidden.chunks(AT_ONCE) {
+            try_join_all(some.iter().map(|name| self.put(context, name, quotas, 0))).await?;
+        }
+        Ok(())
     }
 
     async fn put(
@@ -132,6 +182,16 @@ impl Service {
         self.look_at(context, Need::Something, context.namespace()).await
     }
 
+    /// The same with its shards. Unless the context names a partition, the counts cover all.
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub async fn listed_namespace(&self, context: &Context) -> Result<Listed, QueryError> {
+        let info = self.namespace(context).await?;
+        let own = Listed::stored(&self.shard(context)?.state().read(), context.shard(), info)?;
+        if context.namespace().contains('@') { Ok(own) } else { self.with_partitions(context, own).await }
+    }
+
     async fn look_at(
         &self,
         context: &Context,
@@ -152,26 +212,36 @@ impl Service {
         limit: u32,
     ) -> Result<(Vec<Listed>, bool), QueryError> {
         let limit = bounded("limit", limit, PAGE_MAX, PAGE_MAX)? as usize;
-        let (stored, more) = self.stored_namespaces(context, after, limit).await?;
+        let (stored, more) = self.stored_namespaces(context, after, limit, false).await?;
         let catalogue = self.0.directory.catalogue_with(self.shard(context)?);
         let is_wanted = |it: &&Placement| {
-            *it.name > *after && context.principal().permit(&it.name, Need::Something).is_ok()
+            *it.name > *after
+                && !it.name.contains('@')
+                && context.principal().permit(&it.name, Need::Something).is_ok()
         };
         let placed = catalogue.placements.iter().filter(is_wanted).take(limit + 1).cloned().collect();
         let mut all = self.list_placed(placed).await;
-        all.extend(stored.into_iter().map(|info| Listed { info, shard: FIRST, is_available: true }));
+        let listed = |info| Listed {
+            info,
+            shard: FIRST,
+            is_available: true,
+            partition_shards: Vec::new(),
+            in_transit: 0,
+        };
+        all.extend(stored.into_iter().map(listed));
         all.sort_by(|one, other| one.info.name.cmp(&other.info.name));
         let more = more || all.len() > limit;
         all.truncate(limit);
-        Ok((all, more))
+        Ok((try_join_all(all.into_iter().map(|one| self.with_partitions(context, one))).await?, more))
     }
 
-    /// The same of those in the context's shard.
+    /// The same of those in the context's shard, if asked for with the hidden ones of partitions.
     pub(super) async fn stored_namespaces(
         &self,
         context: &Context,
         after: &str,
         limit: usize,
+        with_hidden: bool,
     ) -> Result<(Vec<NamespaceInfo>, bool), QueryError> {
         let (mut found, mut after): (Vec<NamespaceInfo>, String) = (Vec::new(), after.to_owned());
         loop {
@@ -180,7 +250,9 @@ impl Service {
             let last = page.last().map(|info| info.name.clone());
             let principal = context.principal();
             found.extend(
-                page.into_iter().filter(|info| principal.permit(&info.name, Need::Something).is_ok()),
+                page.into_iter()
+                    .filter(|info| with_hidden || !info.name.contains('@'))
+                    .filter(|info| principal.permit(&info.name, Need::Something).is_ok()),
             );
             if found.len() > limit {
                 found.truncate(limit);
@@ -192,4 +264,9 @@ impl Service {
             }
         }
     }
+}
+
+/// Partitions are created, changed and deleted with their namespace.
+fn check_plain(name: &str) -> Result<(), Refusal> {
+    if name.contains('@') { quorate_machine::check_name("name", name) } else { Ok(()) }
 }

@@ -76,15 +76,7 @@ impl Service {
     }
 
     async fn check_empty(&self, placement: &Placement) -> Result<(), CommandError> {
-        match self.list_placed(vec![placement.clone()]).await.pop() {
-            Some(Listed { info, is_available: true, .. }) => {
-                match (info.queues, info.keys + info.idempotency_keys) {
-                    (0, 0) => Ok(()),
-                    (queues, keys) => Err(Refusal::NamespaceInUse { queues, keys }.into()),
-                }
-            }
-            _ => Err(CatalogueError::Busy("the namespace's shard has no leader".into()).into()),
-        }
+        self.list_placed(vec![placement.clone()]).await.iter().try_for_each(Listed::check_empty)
     }
 
     /// Asks the shards of these namespaces what they hold.
@@ -108,6 +100,7 @@ impl Service {
                 kv_bytes,
                 idempotency_keys,
                 bytes,
+                in_transit,
                 ..
             } = found.unwrap_or_default();
             let Placement { name, revision, quotas, .. } = placement;
@@ -124,9 +117,23 @@ impl Service {
                 idempotency_keys,
                 bytes,
             };
-            Listed { info, shard, is_available }
+            Listed { info, shard, is_available, partition_shards: vec![shard], in_transit }
         };
         placements.into_iter().map(listed).collect()
+    }
+}
+
+impl Listed {
+    pub(super) fn check_empty(&self) -> Result<(), CommandError> {
+        let name = quorate_terms::partitions::split(&self.info.name).0.into();
+        match (self.info.queues, self.info.keys + self.info.idempotency_keys) {
+            _ if !self.is_available => {
+                Err(CatalogueError::Busy("the namespace's shard has no leader".into()).into())
+            }
+            (0, 0) if self.in_transit > 0 => Err(Refusal::InUse { name, what: "messages in transit" }.into()),
+            (0, 0) => Ok(()),
+            (queues, keys) => Err(Refusal::NamespaceInUse { queues, keys }.into()),
+        }
     }
 }
 

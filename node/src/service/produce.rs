@@ -10,7 +10,9 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use quorate_machine::command::{CloseProducer, Measured, Op, OpenProducer, Publish};
 use quorate_machine::limits::{PUBLISH_BYTES_MAX, PUBLISH_MESSAGES_MAX};
+use quorate_machine::message::ASSIGNED;
 use quorate_machine::reply::{PositionRun, ProducerOpened, Refusal, Reply};
+use quorate_machine::versions::OUTBOXES;
 use quorate_machine::{admit, is_limited};
 use quorate_raft::NotDone;
 use quorate_simpoint::{Bug, buggify, planted};
@@ -20,6 +22,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::describe::Describe as _;
 use super::error::{CommandError, Unavailable};
+use super::relay::STREAM_WAIT;
 use super::sequence::Sequence;
 use super::settle::at_most;
 use super::traces::Traced;
@@ -289,6 +292,10 @@ pub(super) fn pack(messages: &[Bytes], shard: &Shard) -> Result<(Vec<u32>, Bytes
     for message in messages {
         attributes |= admit(message, || *now_ms)?;
     }
+    if attributes & ASSIGNED != 0 && shard.replica.written_version() < OUTBOXES {
+        let problem = "needs format version 6: run `quorate cluster upgrade finalize`".into();
+        return Err(Refusal::Invalid { field: "partition", problem });
+    }
     at_most("messages", messages.iter().map(Bytes::len).sum(), PUBLISH_BYTES_MAX)?;
     let (lengths, bytes) = Publish::pack(messages);
     Ok((lengths, bytes, attributes))
@@ -320,6 +327,13 @@ async fn answer_in_order<E>(
                 }
                 match answer {
                     Ok(Ok(Reply::Published { positions })) => Ok(positions),
+                    Ok(Ok(Reply::Relaying { positions, transit })) => {
+                        // No later batch may be confirmed first, and the client resends this one.
+                        match service.await_transit(context, Some(transit), STREAM_WAIT).await {
+                            Ok(()) => Ok(positions),
+                            Err(e) => return Some(e.into()),
+                        }
+                    }
                     Ok(Ok(_)) => Ok(Vec::new()), // closed
                     Ok(Err(refusal)) => match CommandError::from(refusal) {
                         // What follows would be refused as well: the client goes on as who it is now.

@@ -154,6 +154,7 @@ impl Service {
         match &done {
             Ok(done) if done.duplicate => {}
             Ok(_) => self.0.meters.published(count, since.elapsed()),
+            Err(CommandError::InTransit(_)) => self.0.meters.published(count, since.elapsed()),
             Err(error) => self.0.meters.refused(error.describe().reason),
         }
         done
@@ -162,8 +163,11 @@ impl Service {
 
 /// Splits a run into runs of one message.
 pub fn one_by_one(run: PositionRun) -> impl Iterator<Item = PositionRun> {
-    let positions = run.first_position..run.first_position + u64::from(run.count);
-    positions.map(move |first_position| PositionRun { first_position, count: 1, ..run })
+    (0..run.count).map(move |count| PositionRun {
+        first_position: PositionRun { count, ..run }.end(),
+        count: 1,
+        ..run
+    })
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use quorate_machine::reply::Refusal;
 use quorate_machine::store::Read;
 use quorate_machine::tables::Blocked;
 use quorate_storage::state::StateReader;
+use quorate_terms::partitions::bind;
 
 use super::access::{Need, Subject};
 use super::error::{CommandError, QueryError};
@@ -44,23 +45,7 @@ impl Service {
         context: &Context,
         command: CreateQueue,
     ) -> Result<(QueueInfo, bool), CommandError> {
-        let command = CreateQueue { namespace: context.namespace().into(), ..command };
-        self.check_room_for_queue(context, &command.name)?;
-        let (name, filter, routes) = (command.name.clone(), command.filter.clone(), command.routes.clone());
-        let CreateQueue { forward, settings, queue: own, .. } = command.clone();
-        let done = self.propose(context, command).await.map_err(|error| {
-            self.with_differences(
-                context,
-                error,
-                (&name, ""),
-                Some(&own),
-                (&settings, filter.as_ref(), &forward),
-            )
-        })?;
-        let (settings, created_at_ms) = (Some((done.settings, filter, forward)), done.created_at_ms);
-        let queue =
-            QueueInfo { name, settings, created_at_ms, queue: done.queue, revision: 1, routes, stat: None };
-        Ok((queue, done.created))
+        self.create_partitioned_queue(context, command, 0).await
     }
 
     /// Adds to the refusal of an existing queue or subscription which of its settings differ.
@@ -75,7 +60,7 @@ impl Service {
         if let CommandError::Refused(Refusal::QueueExists(name) | Refusal::SubscriptionExists(name)) = &error
             && let Ok(shard) = self.shard(context)
             && let Ok(names) =
-                read::differences(&shard.state().read(), context.namespace(), source, own, delivery)
+                read::differences(&shard.state().read(), &bind(context.namespace(), 0), source, own, delivery)
             && !names.is_empty()
         {
             let (is_queue, name, settings) = (own.is_some(), name.clone(), names.join(", "));
@@ -144,7 +129,8 @@ impl Service {
         };
         let ((warnings, mut sources), _) = self.query(context, [Need::Any(name)], look).await?;
         sources.retain(|source| context.permit(Need::Any(source)).is_ok());
-        Ok((warnings.iter().map(|warning| describe(name, warning)).collect(), sources))
+        let warnings = warnings.iter().map(|warning| describe(name, warning));
+        Ok((warnings.chain(self.transit_warnings(context, name)?).collect(), sources))
     }
 
     /// Deletes a queue and what it holds.

@@ -135,6 +135,14 @@ reasons! {
     UnknownShard = "UNKNOWN_SHARD", false, "check the ids with `quorate shard list`";
     /// A revocation is committed, but not in force in every shard yet.
     ShardsLagging = "SHARDS_LAGGING", false, "do not repeat it; those shards may accept the old credentials until they reach shard 0, so check `quorate shard list`";
+    /// The request would act on only one partition of a queue, and names none.
+    PartitionRequired = "PARTITION_REQUIRED", false, "name a partition, for example with --partition";
+    /// The parts of a transaction do not share a partition.
+    CrossPartition = "CROSS_PARTITION", false, "give the queues the same number of partitions: `quorate queue update --partitions P --remap-keys`";
+    /// The namespace has fewer partitions than a queue is to have.
+    TooFewPartitions = "TOO_FEW_PARTITIONS", false, "ask an administrator to add them: `quorate namespace update --partitions N`";
+    /// The request is committed, but another partition has not taken it yet.
+    InTransit = "IN_TRANSIT", true, "do not send it anew: it arrives when that partition takes it; `quorate queue show` lists what waits";
     /// An internal error.
     Internal = "INTERNAL", false, "check the node's log";
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 use super::admission::Admission;
-use super::{Service, idempotency, publish, rates, routed, schedules};
+use super::{Service, idempotency, publish, rates, relay, routed, schedules};
 use crate::cluster::Members;
 use crate::cluster::directory::is_listed;
 use crate::shards::{Shard, ShardId};
@@ -20,6 +20,7 @@ pub(super) struct Served {
     pub(super) rates: rates::Shared,
     pub(super) lanes: publish::Lanes,
     pub(super) turns: routed::Turns,
+    pub(super) relays: relay::Relays,
     pub(super) idempotency: idempotency::Sessions,
     /// Ends its background tasks.
     pub(super) stop: CancellationToken,
@@ -51,12 +52,14 @@ impl Service {
             rates: rates::Shared::default(),
             lanes: publish::Lanes::default(),
             turns: routed::Turns::default(),
+            relays: relay::Relays::default(),
             idempotency: idempotency::Sessions::default(),
             stop: self.0.stopping.child_token(),
         });
         self.0.directory.add(served.shard.clone());
         self.0.served.write().insert(served.shard.id(), served.clone());
         self.run_for(&served, schedules::keep(self.clone(), served.clone()));
+        self.run_for(&served, self.clone().keep_relaying(served.clone()));
         if chores.samples_rates {
             self.run_for(&served, rates::keep(served.clone()));
         }

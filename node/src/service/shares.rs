@@ -63,7 +63,7 @@ impl Service {
             return Ok(());
         }
         let quota = || Some(self.quotas(context)?.messages_per_second);
-        let used = self.0.rate_limiter.publish(context.namespace(), messages, quota);
+        let used = self.0.rate_limiter.publish(context.stored_namespace(), messages, quota);
         used.map_err(|wait| (Overload::NamespaceRate, wait))
     }
 }

@@ -48,7 +48,12 @@ impl Service {
         name: &str,
     ) -> Result<(), CommandError> {
         let shard = self.shard(context)?;
-        match read::stat(&shard.state().read(), context.namespace(), queue, name) {
+        match read::stat(
+            &shard.state().read(),
+            &quorate_terms::partitions::bind(context.namespace(), 0),
+            queue,
+            name,
+        ) {
             Ok(_) => Ok(()),
             Err(_) => self.check_room(shard),
         }

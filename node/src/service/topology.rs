@@ -21,6 +21,7 @@ impl Service {
     ) -> Result<(), CommandError> {
         command.create.namespace = context.namespace().into();
         self.check_room_for_queue(context, &command.create.name)?;
+        self.await_deletion(context, &command.create.name).await?;
         self.propose(context, command).await
     }
 

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::error::CommandError;
 use super::kv::check_key;
 use super::produce::pack;
+use super::relay::CALL_WAIT;
 use super::settle::{Range, Reasons, at_most, with_number};
 use super::traces::Traced;
 use super::{Context, Service, check};
@@ -186,6 +187,7 @@ impl Transaction {
             take_parked,
             tolerance,
             reports,
+            routes: Vec::new(),
         })
     }
 }
@@ -194,7 +196,7 @@ impl Service {
     /// Carries out a transaction.
     ///
     /// # Errors
-    /// Nothing of it happened, but for [`CommandError::Unknown`].
+    /// Nothing of it happened, but for [`CommandError::Unknown`] and [`CommandError::InTransit`].
     pub async fn transact(
         &self,
         context: &Context,
@@ -212,6 +214,10 @@ impl Service {
     ) -> Result<Transacted, CommandError> {
         transaction.counts().check()?;
         self.let_publish(context, transaction.counts().messages as u64).await?;
+        let routes = match context.namespace().contains('@') {
+            true => Box::pin(self.probe(context, &transaction)).await?,
+            false => Vec::new(),
+        };
         let cost = transaction.cost();
         let room = context.served()?.admission.room(context.owner(), cost).await?;
         let mut is_routed = false;
@@ -237,8 +243,8 @@ impl Service {
         });
         let settled: Vec<Traced> = settled.collect();
         let reasons = self.reasons(shard, transaction.settle.iter().map(|(_, _, range)| range));
-        let command =
-            check(context, transaction.into_command(shard, context.namespace().into(), reasons)?.into())?;
+        let command = transaction.into_command(shard, context.namespace().into(), reasons)?;
+        let command = check(context, Transact { routes, ..command }.into())?;
         let again = is_routed.then(|| command.clone());
         let done = match (self.propose_with::<Transact>(context, command, room).await, again) {
             (Err(CommandError::Refused(Refusal::Postponed)), Some(command)) => {
@@ -260,6 +266,7 @@ impl Service {
             let positions = placed.map_or(&[][..], |placed| &placed.positions);
             tracer.stored(context, traced, positions, since);
         }
+        self.await_transit(context, done.transit, CALL_WAIT).await?;
         if buggify("node/transactions/lose_answer") {
             return Err(CommandError::Unknown);
         }

@@ -22,6 +22,10 @@ pub enum Unavailable {
     WrongShard(u32),
     /// The request needs a client that knows of shards. The namespace, if any, is in this one.
     ClientTooOld(u32),
+    /// The request names this partitioned queue, and comes from a client that knows no partitions.
+    Partitioned(String),
+    /// The request names a partition, and the active format version has none.
+    NoPartitions,
     /// There is no such shard.
     UnknownShard(u32),
     /// This other shard, which the request needs, has no leader.

@@ -316,6 +316,18 @@ bugs! {
     FinalizeSkipsDataNode = "finalize-skips-data-node", "P11";
     /// A restarted node is ready while replicas of data shards are still behind.
     ReadyBeforeAllReplicas = "ready-before-all-replicas", "P11";
+    /// A partition deletes messages in transit when it sends them, before their target has them.
+    OutboxTrimmedEarly = "outbox-trimmed-early", "P1";
+    /// A partition stores a relayed message again when it is sent again.
+    RelayRepeatStored = "relay-repeat-stored", "P5";
+    /// A publish is confirmed while its messages are still in transit.
+    ConfirmedBeforeRelay = "confirmed-before-relay", "P2";
+    /// A partition drops relayed messages for a queue whose definition has not arrived yet.
+    RelayOvertakesDefinition = "relay-overtakes-definition", "P9";
+    /// A backup opens the shards' snapshots while relays go on.
+    BackupWithoutPause = "backup-without-pause", "P6";
+    /// A consumer with less credit than partitions gives none to the last ones.
+    PartitionStarved = "partition-starved", "P11";
 }
 
 impl Bug {

@@ -5,6 +5,7 @@ pub mod failure;
 pub mod histogram;
 pub mod limits;
 pub mod names;
+pub mod partitions;
 pub mod pattern;
 pub mod routing;
 pub mod text;

@@ -234,6 +234,8 @@ impl Facts {
             | Op::RemoveExchange(_)
             | Op::SetSubOptions(_)
             | Op::Bind(_) => {}
+            // Only drills have partitions; a backup also proposes an empty trim.
+            Op::PartitionQueue(_) | Op::Relay(_) | Op::TrimRelayed(_) => {}
         }
     }
 
@@ -379,9 +381,13 @@ pub(super) fn reason(refusal: &Refusal) -> &'static str {
         Refusal::PreconditionFailed { .. } => "PRECONDITION_FAILED",
         Refusal::Postponed => "OVERLOADED",
         Refusal::Unroutable(_) => "UNROUTABLE",
-        Refusal::QueueFull { .. } | Refusal::LagReached { .. } | Refusal::CopiesPending { .. } => {
-            "QUEUE_FULL"
-        }
+        Refusal::QueueFull { .. }
+        | Refusal::LagReached { .. }
+        | Refusal::CopiesPending { .. }
+        | Refusal::TransitFull { .. } => "QUEUE_FULL",
+        Refusal::PartitionRequired { .. } => "PARTITION_REQUIRED",
+        Refusal::TooFewPartitions(_) => "TOO_FEW_PARTITIONS",
+        Refusal::CrossPartition { .. } => "CROSS_PARTITION",
         Refusal::UnknownProducer => "UNKNOWN_PRODUCER",
         Refusal::ProducerFenced { .. } | Refusal::ProducerTaken { .. } => "PRODUCER_FENCED",
         Refusal::SequenceGap { .. } => "SEQUENCE_GAP",

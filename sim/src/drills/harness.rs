@@ -8,8 +8,11 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
+use futures::future::LocalBoxFuture;
 use quorate_client::{Client, Error};
 use quorate_machine::Versions;
+use tokio::sync::Notify;
 
 use super::orders::{self, Books};
 use super::shards::{Invariants, Tenant};
@@ -17,7 +20,7 @@ use crate::disk::{Failure, Image, Loss};
 use crate::faults::leader;
 use crate::plan::Plan;
 use crate::seed::Rng;
-use crate::world::{Cause, DiskSpeed, Phase, World, WorldOptions};
+use crate::world::{Cause, ClientHost, DiskSpeed, Phase, World, WorldOptions};
 
 /// The members of shard 0.
 pub(super) const NODES: Range<usize> = 0..3;
@@ -44,7 +47,7 @@ pub(super) struct Shape {
     pub data_nodes: usize,
     /// The format version that the members of shard 0 begin with.
     pub format: u32,
-    /// There are zones, and clients for three more namespaces.
+    /// There are zones, and only [`NODES`] are members of shard 0.
     pub is_sharded: bool,
 }
 
@@ -64,6 +67,29 @@ pub(super) struct Stage {
     /// The namespaces in data shards.
     pub tenants: Vec<Tenant>,
     pub invariants: Option<Invariants>,
+    loads: Rc<Loads>,
+}
+
+type Load = Box<dyn Fn(Client) -> LocalBoxFuture<'static, ()>>;
+
+/// Further clients on the host [`LOAD`]. They share it because each host makes every step slower.
+#[derive(Default)]
+struct Loads {
+    all: RefCell<Vec<Load>>,
+    added: Notify,
+}
+
+impl Loads {
+    async fn run(self: Rc<Self>, host: Rc<ClientHost>) {
+        let mut started = 0;
+        loop {
+            for load in &self.all.borrow()[started..] {
+                tokio::task::spawn_local(load(host.connect_to_all(CALL_TIMEOUT).expect("valid settings")));
+                started += 1;
+            }
+            self.added.notified().await;
+        }
+    }
 }
 
 impl Stage {
@@ -83,19 +109,29 @@ impl Stage {
             program: Versions::OWN,
             nodes: NODES.len() + shape.data_nodes,
             voters_max: shape.is_sharded.then_some(NODES.len()),
-            ..plan.world(dir, if shape.is_sharded { 5 } else { 2 })
+            ..plan.world(dir, 2)
         });
         let first = Versions { reads_to: shape.format, writes: shape.format, ..Versions::OWN };
         world.nodes[NODES].iter().for_each(|node| node.install(first));
-        let (books, power_failures, tenants) = Default::default();
+        let (books, power_failures, tenants, loads) = Default::default();
         let (kept_down, rng) = ((NODES.end..world.nodes.len()).collect(), Rng::new(seed, "drill"));
         let invariants = shape.is_sharded.then(Invariants::default);
-        let mut stage = Self { world, books, rng, kept_down, power_failures, tenants, invariants };
+        let mut stage = Self { world, books, rng, kept_down, power_failures, tenants, invariants, loads };
         stage.ask("create the queues", orders::open)?;
-        let books = Rc::clone(&stage.books);
-        stage.assign(LOAD, move |client| Rc::clone(&books).work(client));
+        let (books, loads) = (Rc::clone(&stage.books), Rc::clone(&stage.loads));
+        let host = Rc::clone(&stage.world.clients[LOAD]);
+        stage.assign(LOAD, move |client| {
+            let others = Rc::clone(&loads).run(Rc::clone(&host));
+            futures::future::join(Rc::clone(&books).work(client), others).map(drop)
+        });
         stage.work(10)?;
         Ok(stage)
+    }
+
+    /// Starts another client beside the order workload.
+    pub fn add_load<F: Future<Output = ()> + 'static>(&self, work: impl Fn(Client) -> F + 'static) {
+        self.loads.all.borrow_mut().push(Box::new(move |client| Box::pin(work(client))));
+        self.loads.added.notify_one();
     }
 
     pub fn assign<F: Future<Output = ()> + 'static>(

@@ -83,6 +83,8 @@ pub(crate) enum Drill {
     Catalogue,
     /// The recovery of a data shard and of shard 0, and the restore of all shards.
     ShardLoss,
+    /// Partitioned queues while links are cut and definitions change, then a backup and its restore.
+    Partitions,
     /// Many days with backups, upgrades, lost disks and a restore.
     Year,
 }
@@ -90,7 +92,13 @@ pub(crate) enum Drill {
 /// Runs one, once in a process. Returns what is to be said of it.
 pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Path) -> Outcome<String> {
     interpose::arm(seed).map_err(|e| e.to_string())?;
-    let points = Points::new(seed, false, bug, || 0, |_, _| {});
+    let hooks = match drill {
+        Drill::Shards => Some(shards::partitions::hooks(seed, &[0, 5, 25])),
+        Drill::Partitions => Some(shards::partitions::hooks(seed, &[25])),
+        _ => None,
+    };
+    let points = Points::new(seed, hooks.is_some(), bug, || 0, |_, _| {});
+    points.follow(&hooks.unwrap_or_default());
     if drill == Drill::Founder {
         points.insist_on(founder::SLOW_START);
     }
@@ -100,6 +108,7 @@ pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Pa
         Drill::Shards => shards::chaos::shape(seed),
         Drill::Catalogue => shards::catalogue::SHAPE,
         Drill::ShardLoss => shards::loss::SHAPE,
+        Drill::Partitions => shards::partitions::SHAPE,
         _ => Shape::ONE_SHARD,
     };
     let (stage, mut table) = (&mut Stage::new(seed, rate, shape, dir)?, String::new());
@@ -126,6 +135,7 @@ pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Pa
         Drill::Shards => shards::chaos::run(stage),
         Drill::Catalogue => shards::catalogue::run(stage),
         Drill::ShardLoss => shards::loss::run(stage),
+        Drill::Partitions => shards::partitions::run(stage),
         Drill::Year => year::run(stage, days).map(|months| table = months),
     }?;
     stage.audit()?;

@@ -4,7 +4,7 @@ use libtest_mimic::Trial;
 
 use crate::child::{sim, sim_ok, slow_test, test};
 
-pub const DRILLS: [(&str, &[&str]); 22] = [
+pub const DRILLS: [(&str, &[&str]); 23] = [
     ("neighbours", &["request-budget-shared"]),
     ("amqp", &["confirm-before-commit", "commit-in-parts", "dead-letter-stays"]),
     ("conservation", &["blocked-copy-dropped", "heir-ignored", "stopped-binding-skipped"]),
@@ -22,6 +22,17 @@ pub const DRILLS: [(&str, &[&str]); 22] = [
             "zone-ignored",
             "finalize-skips-data-node",
             "ready-before-all-replicas",
+        ],
+    ),
+    (
+        "partitions",
+        &[
+            "outbox-trimmed-early",
+            "relay-repeat-stored",
+            "confirmed-before-relay",
+            "relay-overtakes-definition",
+            "backup-without-pause",
+            "partition-starved",
         ],
     ),
     ("shard-loss", &["lost-numbers-reused"]),

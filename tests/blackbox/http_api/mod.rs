@@ -8,6 +8,7 @@ mod idempotency;
 mod inspect;
 mod limits;
 mod page;
+mod partitions;
 mod permissions;
 mod publish;
 mod receive;

@@ -34,6 +34,15 @@ for body in 1 2; do quorate publish stuck $body --key k; done
 quorate receive stuck --count 1 --park
 quorate queue create limited --keep-status 1h --rate 9/1m --burst 5 --max-concurrency 1 --limit-per tenant --lease 1h
 for id in 1 2; do quorate publish limited x --id $id --header tenant=a; done
+quorate namespace create wide
+export QUORATE_NAMESPACE=wide
+quorate queue create split --partitions 2 --shards 1 --trace 1MiB --route split
+quorate queue create copies
+quorate sub create split idle --filter none
+for id in 1 2 3 4; do quorate publish split x --id $id --partition 1; done
+for body in 5 6; do quorate publish split $body --delay 1h --partition 1; done
+quorate receive split --count 3 --park --partition 1
+quorate kv put key value --partition 1
 "#;
 
 pub(super) fn more(cluster: &Cluster) -> impl Sized {
@@ -69,6 +78,11 @@ pub(super) fn more(cluster: &Cluster) -> impl Sized {
         (consumer, delivery)
     });
     let at_limit = runtime.block_on(client.raw_queue("limited").consumer().attach()).expect("a consumer");
+    let split = client.in_namespace("wide").raw_queue("split");
+    let sessions = runtime.block_on(async {
+        let consumer = split.consumer().subscription("idle").attach().await.expect("a consumer");
+        (consumer, split.producer().open().await.expect("a producer"))
+    });
     until("the limit to be reached", s(10), || (cluster.stat("limited", "leased") == 1).then_some(()));
-    (runtime, held, at_limit, answers)
+    (runtime, held, at_limit, answers, sessions)
 }

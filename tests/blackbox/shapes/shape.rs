@@ -9,6 +9,8 @@ const FORWARD: &str = "exhausted?:text parked?:text expired?:text dropped?:text"
 const RETAIN: &str = "until_done:bool for_ms:number bytes:number count:number latest_per_key:bool";
 pub(super) const STAT: &str = "length:number ready:number leased:number delayed:number retrying:number parked:number bytes:number \
                     first_position:number last_position:number oldest_age_ms:number consumers:number";
+/// What a partitioned queue adds to its total.
+pub(super) const BREAKDOWN: &str = "in_transit?:number by_partition?:list-@partition";
 pub(super) const BINDING: &str =
     "source:text target:text to_exchange:bool key:text headers:object match_any:bool labels?:texts";
 const OPTIONS: &str = "labels:texts auto_delete:bool expires_ms:number|null dead_letter_exchange:text|null \
@@ -19,7 +21,8 @@ const QUOTAS: &str = "queues:number subscriptions:number consumers:number bytes:
                       connections:number keys:number idempotency_keys:number";
 const TOKEN: &str = "name:text expires_at?:time";
 const GRANT: &str = "namespace:text resource:text pattern:text permissions:list-text";
-const INSPECTED: &str = "namespace:text queue:text name:text length:number parked:number bytes:number";
+const INSPECTED: &str =
+    "namespace:text queue:text name:text length:number parked:number bytes:number partition?:number";
 const PERCENTILES: &str = "p50:number p99:number p999:number max:number";
 
 /// Keys with their types.
@@ -53,7 +56,7 @@ impl Shape {
             let path = format!("{path} .{key}");
             let inner =
                 kind.name.rsplit_once('@').and_then(|(_, name)| nested(name.trim_end_matches("|null")));
-            let mut lines = inner.map_or_else(Vec::new, |inner| Shape::read(inner).lines(&path));
+            let mut lines = inner.map_or_else(Vec::new, |inner| Shape::read(&inner).lines(&path));
             lines.extend((!kind.optional).then(|| format!("{path} always")));
             lines.push(format!("{path} {}", kind.name));
             lines
@@ -96,19 +99,20 @@ fn is(value: &Value, kind: &str) -> bool {
         "@grants" => is(value, "list-@grant"),
         other => {
             let shape = other.strip_prefix('@').and_then(nested).expect("a known type");
-            Shape::read(shape).problems(value).is_empty()
+            Shape::read(&shape).problems(value).is_empty()
         }
     }
 }
 
 /// The shape that a type names after its `@`.
-fn nested(name: &str) -> Option<&'static str> {
-    Some(match name {
+fn nested(name: &str) -> Option<String> {
+    let shape = match name {
         "forward" => FORWARD,
         "retain" => RETAIN,
         "binding" => BINDING,
         "options" => OPTIONS,
-        "stat" => STAT,
+        "stat" => return Some(format!("{STAT} {BREAKDOWN}")),
+        "partition" => return Some(format!("{STAT} partition:number in_transit:number")),
         "failure" => FAILURE,
         "move" => "shard:number from:text|null to:text|null leadership?:bool",
         "range" => RANGE,
@@ -118,7 +122,8 @@ fn nested(name: &str) -> Option<&'static str> {
         "inspected" => INSPECTED,
         "percentiles" => PERCENTILES,
         _ => return None,
-    })
+    };
+    Some(shape.to_owned())
 }
 
 #[test]

@@ -87,11 +87,11 @@ fn voter_of_a_shard_without_quorum_is_neither_replaced_nor_removed() {
     [3, 4].into_iter().for_each(|index| cluster.kill(index));
     let (client, runtime) = (cluster.client(s(10)), crate::harness::runtime());
     // A move that begins before the leader notices its loss is legitimate.
-    until("the shard has no leader", s(30), || {
+    until("the shard has no quorum", s(30), || {
         let layout = runtime.block_on(client.cluster().layout()).ok()?;
-        layout.shards.iter().all(|shard| shard.id == 0 || shard.leader.is_none()).then_some(())
+        layout.shards.iter().all(|shard| shard.id == 0 || shard.tolerance < 0).then_some(())
     });
-    std::thread::sleep(s(2)); // until its node has reported that
+    std::thread::sleep(s(6)); // past --replace-after
     let refused = runtime.block_on(client.cluster().remove("n5")).expect_err("shard 1 needs it");
     assert!(refused.to_string().contains("may still need it"), "{refused}");
     assert_eq!((hosts(&cluster, 1), run(&cluster, "cluster status").code), (vec![2, 3, 4], 4));

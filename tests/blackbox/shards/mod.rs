@@ -1,8 +1,11 @@
 //! Tests clusters with data shards and data nodes.
 
 mod access;
+mod bank;
 mod disasters;
 mod elastic;
+mod partition_commands;
+mod partitions;
 mod routing;
 
 use serde_json::Value;

@@ -16,7 +16,7 @@ const PAGES: &str = "docs/operations/runbooks";
 const TABLE: &str = "node/src/service/metrics/table.rs";
 
 /// Three nodes that do well: a metric with its labels, its value on n1, which leads, and on the others.
-const WELL: [(&str, &str, &str); 31] = [
+const WELL: [(&str, &str, &str); 32] = [
     ("quorate_build_info commit=1", "1", "1"),
     ("quorate_cluster_info cluster_id=c1", "1", "1"),
     ("quorate_ready check=in_touch", "1", "1"),
@@ -46,6 +46,7 @@ const WELL: [(&str, &str, &str); 31] = [
     ("quorate_queue_delayed queue=q", "0", ""),
     ("quorate_queue_parked queue=q", "0", ""),
     ("quorate_queue_pending_copies queue=q", "0", ""),
+    ("quorate_transit_blocked_seconds shard=0", "0", ""),
     ("quorate_queue_consumers queue=q", "1", ""),
     ("quorate_queue_oldest_age_seconds queue=q", "20", ""),
 ];
@@ -55,7 +56,7 @@ const WELL: [(&str, &str, &str); 31] = [
 /// Then the alerts that fire after so many minutes. In the eighth there are none yet.
 type Case = (&'static [(&'static str, &'static str)], &'static [(u32, &'static [&'static str])]);
 
-const CASES: [Case; 44] = [
+const CASES: [Case; 45] = [
     // The leader fails, and the others find no new one for a while.
     (
         &[
@@ -185,6 +186,10 @@ const CASES: [Case; 44] = [
     (
         &[("n1 quorate_queue_pending_copies", "0x9 3x19 0x30")],
         &[(13, &[]), (17, &["QuorateCopiesPending"]), (40, &[])],
+    ),
+    (
+        &[("n1 quorate_transit_blocked", "0x9 60+60x19 0x30")],
+        &[(13, &[]), (17, &["QuorateTransitBlocked"]), (40, &[])],
     ),
     // The quota is raised.
     (

@@ -69,8 +69,12 @@ def fan_in(name, index, of, queue, value):
     return publish(queue, value) | {"op": "fan_in", "key": name, "index": index, "of": of}
 
 
+def lease(delivery: dict[str, object]) -> dict[str, object]:
+    return {name: delivery[name] for name in ("token", "partition") if name in delivery}
+
+
 def ack(delivery):
-    return {"op": "ack", "token": delivery["token"]}
+    return {"op": "ack"} | lease(delivery)
 
 
 class Driver:
@@ -152,11 +156,11 @@ class Driver:
         return self.call("next", wait_ms=100) is None
 
     def settle(self, delivery, outcome="ack", **options):
-        self.call("settle", token=delivery["token"], outcome=outcome, **options)
+        self.call("settle", **lease(delivery), outcome=outcome, **options)
         return delivery
 
     def extend(self, delivery, by_ms):
-        self.call("extend", token=delivery["token"], by_ms=by_ms)
+        self.call("extend", **lease(delivery), by_ms=by_ms)
 
     def commit(self, *steps):
         return self.call("commit", steps=steps)
@@ -169,5 +173,5 @@ class Driver:
         return self.take(self.jobs)
 
     def finish(self, job, outcome="ack", **options):
-        self.call("finish", token=job["token"], outcome=outcome, **options)
+        self.call("finish", **lease(job), outcome=outcome, **options)
         return job

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_client::{NewQueue, QueueStat, Reason, Selector, Unparked};
+use quorate_client::{Error, QueueStat, Reason, Selector, Unparked};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -19,6 +19,14 @@ pub(super) enum Action {
     CreateQueue {
         settings: Queue,
         subscription: Subscription,
+        partitions: Option<u32>,
+        shards: Option<u32>,
+    },
+    Partitions,
+    Repartition {
+        partitions: u32,
+        shards: Option<u32>,
+        remap_keys: bool,
     },
     DeleteQueue,
     Purge,
@@ -55,15 +63,25 @@ pub(super) async fn run(
 ) -> Answer {
     let (queues, subs) = (state.client.queues(), state.client.subscriptions(&queue));
     let value: Value = match action {
-        Action::ListQueues => queues.list().await?.into_iter().map(|queue| queue.name).collect(),
-        Action::CreateQueue { settings, subscription } => {
-            let options = subscription.options();
-            let new =
-                NewQueue { settings: settings.into(), default_subscription: subscription.settings(&data)? };
-            options.validate(new.default_subscription.order)?;
-            let created = queues.create(&queue, new).await?.created;
+        Action::ListQueues => queues.list_details().await?.into_iter().map(|it| it.queue.name).collect(),
+        Action::CreateQueue { settings, subscription, partitions, shards } => {
+            let (options, default) = (subscription.options(), subscription.settings(&data)?);
+            let (partitions, shards) = (partitions.unwrap_or(0), shards.unwrap_or(0));
+            options.validate(default.order)?;
+            // The server would refuse them only after the queue is created.
+            if partitions > 1 && (options.rate > 0 || options.max_concurrency > 0) {
+                return Err(Error::Config(
+                    "a partitioned queue cannot have rate or concurrency limits".into(),
+                ));
+            }
+            let new = queues.create_partitioned(&queue, partitions, shards, default, settings.into());
+            let created = new.await?.created;
             update::on_create(&subs, "default", &options, Reason::QueueExists).await?;
             created.into()
+        }
+        Action::Partitions => queues.partitions(&queue).await?.into(),
+        Action::Repartition { partitions, shards, remap_keys } => {
+            queues.repartition(&queue, partitions, shards.unwrap_or(0), remap_keys).await?.into()
         }
         Action::DeleteQueue => queues.delete(&queue).await?.into(),
         Action::Purge => queues.purge(&queue).await?.into(),
@@ -91,7 +109,7 @@ pub(super) async fn run(
             unparked(subs.discard(&sub, &which.selector(&data)?, per_second).await?)
         }
         Action::Cancel(id) => state.client.raw_queue(&queue).cancel(&id).await?.into(),
-        Action::Stats => stats(&queues.stat(&queue, &sub).await?),
+        Action::Stats => stats(queues.stat_with_transit(&queue, &sub).await?),
     };
     Ok(Reply::of(&value))
 }
@@ -100,7 +118,7 @@ fn unparked(done: Unparked) -> Value {
     json!({ "messages": done.messages, "continues": done.job.is_some() })
 }
 
-fn stats(stat: &QueueStat) -> Value {
+fn stats((stat, in_transit): (QueueStat, u64)) -> Value {
     json!({
         "length": stat.length,
         "ready": stat.ready,
@@ -113,6 +131,7 @@ fn stats(stat: &QueueStat) -> Value {
         "acknowledged": stat.acknowledged,
         "failed": stat.failed,
         "expired": stat.expired,
+        "in_transit": in_transit,
         "first_position": Big(stat.first_position),
         "last_position": Big(stat.last_position),
         "oldest_age_ms": stat.oldest_age.as_secs_f64() * 1000.0,

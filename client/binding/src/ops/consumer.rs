@@ -22,8 +22,8 @@ use super::{Answer, State, nothing};
 use crate::failure;
 use crate::wire::{Big, Incoming, Millis, Reply, Settlement, With as _, duration};
 
-/// A position and a token.
-pub(super) type Lease = (Big, Big);
+/// A position, a token, and the partition in which both count.
+pub(super) type Lease = (Big, Big, Option<u32>);
 /// An extension reads it, and a settle takes it.
 type Slot = Arc<RwLock<Option<Delivery<Bytes>>>>;
 
@@ -38,7 +38,7 @@ pub(super) struct Open {
 
 #[derive(Default)]
 struct Held {
-    by_token: BTreeMap<u64, Slot>,
+    by_token: BTreeMap<(Option<u32>, u64), Slot>,
     /// How many were left after expired ones were last removed.
     live: usize,
     is_auto_ack: bool,
@@ -71,7 +71,7 @@ impl Held {
             self.by_token.retain(|_, slot| slot.try_read().map_or(true, |slot| is_live(&slot)));
             self.live = self.by_token.len();
         }
-        self.by_token.insert(delivery.token, Arc::new(RwLock::new(Some(delivery))));
+        self.by_token.insert((delivery.partition(), delivery.token), Arc::new(RwLock::new(Some(delivery))));
     }
 }
 
@@ -87,12 +87,12 @@ impl Open {
         delivery.as_ref().and_then(|it| it.as_ref()).map(look).ok_or_else(|| stale(lease))
     }
 
-    pub(super) fn forget(&self, (_, token): Lease) -> Option<Slot> {
-        self.held.lock().by_token.remove(&token.0)
+    pub(super) fn forget(&self, (_, token, partition): Lease) -> Option<Slot> {
+        self.held.lock().by_token.remove(&(partition, token.0))
     }
 
     fn slot(&self, lease: Lease) -> Result<Slot, Error> {
-        self.held.lock().by_token.get(&lease.1.0).cloned().ok_or_else(|| stale(lease))
+        self.held.lock().by_token.get(&(lease.2, lease.1.0)).cloned().ok_or_else(|| stale(lease))
     }
 
     /// `None` if there is nothing left to do.
@@ -105,7 +105,7 @@ impl Open {
     }
 }
 
-fn stale((position, _): Lease) -> Error {
+fn stale((position, ..): Lease) -> Error {
     Error::StaleLease { position: position.0 }
 }
 
@@ -177,7 +177,7 @@ pub(super) async fn settle(state: Arc<State>, (id, leases, how): (u64, Vec<Lease
             Ok(Some(delivery)) => delivery.settle(outcome.clone()).await,
             other => other.map(drop),
         };
-        result.err().map(|error| FailedSettle { position: lease.0.0, token: lease.1.0, error })
+        result.err().map(|error| (lease, error))
     };
     Ok(failures(join_all(leases.into_iter().map(one)).await.into_iter().flatten()))
 }
@@ -188,7 +188,7 @@ pub(super) async fn ack_later(state: Arc<State>, (id, leases): (u64, Vec<Lease>)
     for lease in leases {
         match open.claim(lease, &Outcome::Ack).await {
             Ok(delivery) => delivery.into_iter().for_each(Delivery::ack_later),
-            Err(error) => failed.push(FailedSettle { position: lease.0.0, token: lease.1.0, error }),
+            Err(error) => failed.push((lease, error)),
         }
     }
     Ok(failures(failed))
@@ -212,7 +212,7 @@ pub(super) async fn flush(state: Arc<State>, id: u64) -> Answer {
     let open = state.consumers.get(id)?;
     let _wake = WakeOnDrop(&open.readable);
     let consumer = open.consumer.read().await;
-    consumer.as_ref().ok_or(Error::Closed("consumer"))?.settled().await.map(failures)
+    consumer.as_ref().ok_or(Error::Closed("consumer"))?.settled().await.map(late_failures)
 }
 
 /// Flushes, and releases the messages that are not settled. Replies with the failures.
@@ -223,11 +223,19 @@ pub(super) async fn close(state: Arc<State>, id: u64) -> Answer {
     let failed = consumer.settled().await.unwrap_or_default();
     match consumer.detach().await {
         Err(error) if failed.is_empty() && !matches!(error, Error::Closed(_)) => Err(error),
-        _ => Ok(failures(failed)),
+        _ => Ok(late_failures(failed)),
     }
 }
 
-fn failures(failed: impl IntoIterator<Item = FailedSettle>) -> Reply {
-    let describe = |FailedSettle { position, token, error }| json!({ "position": Big(position), "token": Big(token), "error": failure::describe(&error) });
+/// The Rust consumer does not report their partitions.
+fn late_failures(failed: Vec<FailedSettle>) -> Reply {
+    failures(failed.into_iter().map(|it| ((Big(it.position), Big(it.token), None), it.error)))
+}
+
+fn failures(failed: impl IntoIterator<Item = (Lease, Error)>) -> Reply {
+    let describe = |((position, token, partition), error): (Lease, Error)| {
+        let error = failure::describe(&error);
+        json!({ "position": position, "token": token, "partition": partition, "error": error })
+    };
     Reply::of(&failed.into_iter().map(describe).collect::<Value>())
 }

@@ -1,16 +1,14 @@
 //! Reads messages without leasing them: statuses, parked messages, and a queue as a log.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use futures::FutureExt as _;
-use quorate_client::{Client, MessageFailure, MessageStatus, PeekedMessage, StoredMessage};
+use quorate_client::{Client, Error, MessageFailure, MessageStatus, PeekedMessage};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Answer, State};
-use crate::settings::{Selector, Start};
+use super::{Answer, State, log};
+use crate::settings::Selector;
 use crate::wire::{Big, Blob, Incoming, Millis, Reply, snake_case};
 
 #[derive(Deserialize)]
@@ -20,12 +18,14 @@ pub(super) enum Look {
     Settings,
     /// Waits that long until the message is finished or parked. Replies with `null` for an unknown id.
     Status { id: String, wait_ms: Millis },
-    /// One page, which may be empty. Its `next` is the next `from`, or "0" at the end.
-    Parked { which: Selector, from: Big },
-    /// Up to `count` messages. With `wait_ms`, it waits that long for the first; otherwise none means the
-    /// end. Its `next` is the next position, or `null` to repeat the same start.
-    Log { start: Start, count: u64, wait_ms: Option<Millis> },
+    /// One page, which may be empty. Its `next` is the next `from`, which is `null` at both ends.
+    Parked { which: Selector, from: Option<Cursor> },
+    /// One page of the queue's messages.
+    Log(log::Page),
 }
+
+/// A position and, while a listing goes through the partitions, the current one and their number.
+type Cursor = (Big, Option<(u32, u32)>);
 
 /// The arguments are a queue, a subscription and what to look at.
 pub(super) async fn run(
@@ -41,13 +41,10 @@ pub(super) async fn run(
             found.map(|found| status(&found, &mut data)).into()
         }
         Look::Parked { which, from } => {
-            let page = state.client.queues().parked(&queue, &sub, &which.selector(&given)?, from.0).await?;
-            let messages: Value = page.messages.iter().map(|one| parked(one, &mut data)).collect();
-            json!({ "messages": messages, "next": Big(page.next_position) })
+            let which = which.selector(&given)?;
+            parked_page(&state.client, (&queue, &sub), &which, from.unwrap_or_default(), &mut data).await?
         }
-        Look::Log { start, count, wait_ms } => {
-            return log(&state.client, &queue, (start, count), wait_ms.map(|ms| ms.0)).await;
-        }
+        Look::Log(page) => return log::read(&state, &queue, page).await,
     };
     Ok(Reply::with(&value, data))
 }
@@ -75,36 +72,37 @@ fn status(status: &MessageStatus, data: &mut Vec<u8>) -> Value {
     })
 }
 
-fn parked(one: &PeekedMessage, data: &mut Vec<u8>) -> Value {
-    let numbers = (one.position, 0, one.attempt, one.published_at_ms);
-    let message = Incoming::new(numbers, (&one.meta, &one.content_type, &one.body), data);
-    json!({ "message": message, "with_key": one.with_key, "failures": failures(&one.failures) })
+async fn parked_page(
+    client: &Client,
+    (queue, sub): (&str, &str),
+    which: &quorate_client::Selector,
+    (from, among): Cursor,
+    data: &mut Vec<u8>,
+) -> Result<Value, Error> {
+    let client = among.map_or_else(|| client.clone(), |(partition, _)| client.partition(partition));
+    let page = match client.queues().parked(queue, sub, which, from.0).await {
+        Ok(page) => page,
+        Err(error) => {
+            // A position means nothing without its partition.
+            let has_positions = from.0 != 0 || which.from_position != 0 || which.to_position != 0;
+            let count = error.partitions().filter(|_| !has_positions).ok_or(error)?;
+            return Ok(json!({ "messages": [], "next": (Big(0), (0, count)) }));
+        }
+    };
+    let next: Option<Cursor> = match (page.next_position, among) {
+        (0, Some((partition, count))) if partition + 1 < count => {
+            Some((Big(0), Some((partition + 1, count))))
+        }
+        (0, _) => None,
+        (position, _) => Some((Big(position), among)),
+    };
+    let messages: Value = page.messages.iter().map(|it| parked(it, client.bound_partition(), data)).collect();
+    Ok(json!({ "messages": messages, "next": next }))
 }
 
-async fn log(client: &Client, queue: &str, (start, count): (Start, u64), wait: Option<Duration>) -> Answer {
-    let (start, mut next) = match start {
-        // Resolved here, so that no message falls between two calls.
-        Start::Latest => {
-            let last =
-                client.subscriptions(queue).list().await?.iter().map(|sub| sub.stat.last_position).max();
-            let next = Big(last.unwrap_or(0) + 1);
-            (Start::Position(next), Some(next))
-        }
-        start => (start, None),
-    };
-    let mut reader = client.queues().read(queue, start.into(), count, wait.is_some());
-    let mut found = match wait {
-        Some(wait) => tokio::time::timeout(wait, reader.next()).await.unwrap_or(None),
-        None => reader.next().await,
-    };
-    let (mut messages, mut data) = (Vec::new(), Vec::new());
-    while let Some(stored) = found.transpose()? {
-        let StoredMessage { position, published_at_ms, missing, meta, content_type, body } = &stored;
-        let message =
-            Incoming::new((*position, 0, 0, *published_at_ms), (meta, content_type, body), &mut data);
-        let missing = Vec::from_iter(missing.iter().map(|gap| [Big(gap.start), Big(gap.end)]));
-        messages.push(json!({ "message": message, "missing": missing }));
-        (next, found) = (Some(Big(position + 1)), reader.next().now_or_never().flatten());
-    }
-    Ok(Reply::with(&json!({ "messages": messages, "next": next }), data))
+fn parked(one: &PeekedMessage, partition: Option<u32>, data: &mut Vec<u8>) -> Value {
+    let numbers = (one.position, 0, one.attempt, one.published_at_ms);
+    let message =
+        Incoming::new(numbers, (&one.meta, &one.content_type, &one.body), data).in_partition(partition);
+    json!({ "message": message, "with_key": one.with_key, "failures": failures(&one.failures) })
 }

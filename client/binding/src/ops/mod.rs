@@ -4,11 +4,13 @@ mod admin;
 mod consumer;
 mod inspect;
 mod kv;
+mod log;
 mod producer;
 mod schedules;
 mod transaction;
 mod worker;
 
+use std::ops::Deref;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -22,24 +24,46 @@ use crate::wire::{Reply, parse};
 
 type Answer = Result<Reply, Error>;
 
+/// What an operation works with.
 pub(crate) struct State {
     client: Client,
+    shared: Arc<Shared>,
+}
+
+/// What the clients of all partitions have in common.
+pub(crate) struct Shared {
     logs: Logs,
     producers: Handles<producer::Open>,
     consumers: Handles<consumer::Open>,
     workers: Handles<worker::Open>,
+    readers: Handles<log::Open>,
+}
+
+impl Deref for State {
+    type Target = Shared;
+
+    fn deref(&self) -> &Shared {
+        &self.shared
+    }
 }
 
 impl State {
     pub(crate) fn new(client: Client, logs: Logs) -> Self {
         let (producers, consumers) = (Handles::new("producer"), Handles::new("consumer"));
-        Self { client, logs, producers, consumers, workers: Handles::new("worker") }
+        let (workers, readers) = (Handles::new("worker"), Handles::new("reader"));
+        let shared = Shared { logs, producers, consumers, workers, readers };
+        Self { client, shared: Arc::new(shared) }
+    }
+
+    fn bound_to(&self, partition: u32) -> Self {
+        Self { client: self.client.partition(partition), shared: self.shared.clone() }
     }
 
     pub(crate) fn clear(&self) {
         self.producers.clear();
         self.consumers.clear();
         self.workers.clear();
+        self.readers.clear();
     }
 }
 
@@ -50,6 +74,12 @@ pub(crate) fn start(
     data: Bytes,
 ) -> Result<BoxFuture<'static, Answer>, Error> {
     let now = |answer: Answer| std::future::ready(answer).boxed();
+    let (op, state) = match op.split_once('@') {
+        // A handler's transaction names its own partition, which need not be the worker's.
+        Some((op @ "worker.finish", _)) => (op, state),
+        Some((op, partition)) => (op, Arc::new(state.bound_to(parse(partition)?))),
+        None => (op, state),
+    };
     Ok(match op {
         "producer.open" => producer::open(state, parse(json)?).boxed(),
         "producer.publish" => producer::publish(state, parse(json)?, data).boxed(),
@@ -71,6 +101,7 @@ pub(crate) fn start(
         "request" => transaction::request(state, parse(json)?, data).boxed(),
         "progress" => transaction::progress(state, parse(json)?).boxed(),
         "inspect" => inspect::run(state, parse(json)?, data).boxed(),
+        "reader.close" => now(Ok(log::close(&state, parse(json)?))),
         "schedules" => schedules::run(state, parse(json)?, data).boxed(),
         "kv" => kv::read(state, parse(json)?).boxed(),
         "admin" => admin::run(state, parse(json)?, data).boxed(),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_client::{Error, Producer};
+use quorate_client::{Error, Pending, Producer};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
@@ -43,8 +43,8 @@ pub(super) async fn open(state: Arc<State>, options: Options) -> Answer {
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Published {
-    /// The first position, how many consecutive messages, and whether they are duplicates.
-    Stored(Big, u64, bool),
+    /// The first position, how many consecutive messages, whether they are duplicates, and their partition.
+    Stored(Big, u64, bool, Option<u32>),
     /// The error of one message.
     Failed(Value),
 }
@@ -60,13 +60,15 @@ pub(super) async fn publish(state: Arc<State>, (id, messages): (u64, Vec<Outgoin
     drop((producer, data));
     let mut results = Vec::new();
     for pending in sent {
+        let partition = pending.as_ref().ok().and_then(Pending::partition);
         match (async { pending?.await }.await, results.last_mut()) {
-            (Ok(receipt), Some(Published::Stored(first, count, duplicate)))
-                if (first.0 + *count, *duplicate) == (receipt.position, receipt.duplicate) =>
+            (Ok(receipt), Some(Published::Stored(first, count, duplicate, of)))
+                if (first.0 + *count, *duplicate, *of)
+                    == (receipt.position, receipt.duplicate, partition) =>
             {
                 *count += 1
             }
-            (Ok(receipt), _) => results.push(Published::Stored(Big(receipt.position), 1, receipt.duplicate)),
+            (Ok(it), _) => results.push(Published::Stored(Big(it.position), 1, it.duplicate, partition)),
             (Err(error), _) => results.push(Published::Failed(failure::describe(&error))),
         }
     }

@@ -18,8 +18,8 @@ use crate::wire::{Big, Blob, ContentType, Millis, Outgoing, Reply, duration};
 pub(super) enum Held {
     /// A consumer and its lease.
     Delivery(u64, Lease),
-    /// A worker, the number of its job, and the position.
-    Job(u64, u64, Big),
+    /// A worker, the number of its job, the position and the partition.
+    Job(u64, u64, Big, Option<u32>),
 }
 
 impl Held {
@@ -30,10 +30,10 @@ impl Held {
     ) -> Result<Transaction, Error> {
         match self {
             Self::Delivery(consumer, lease) => state.consumers.get(consumer)?.with_delivery(lease, add),
-            Self::Job(worker, number, Big(position)) => state
+            Self::Job(worker, number, Big(position), partition) => state
                 .workers
                 .get(worker)?
-                .job(number, position)
+                .job(number, position, partition)
                 .map(|job| add(&job))
                 .ok_or(Error::StaleLease { position }),
         }
@@ -142,12 +142,12 @@ fn raw(json: String) -> Result<Box<RawValue>, Error> {
 /// Reports the progress of a job, as JSON.
 pub(super) async fn progress(
     state: Arc<State>,
-    (worker, number, position, json): (u64, u64, Big, String),
+    (worker, number, position, partition, json): (u64, u64, Big, Option<u32>, String),
 ) -> Answer {
     let job = state
         .workers
         .get(worker)?
-        .job(number, position.0)
+        .job(number, position.0, partition)
         .ok_or(Error::StaleLease { position: position.0 })?;
     job.progress(&raw(json)?).await.map(super::nothing)
 }

@@ -46,8 +46,9 @@ impl Drop for Running {
 }
 
 impl Open {
-    pub(super) fn job(&self, number: u64, position: u64) -> Option<Job<Bytes>> {
-        self.jobs.lock().running.get(&number)?.0.iter().find(|job| job.position == position).cloned()
+    pub(super) fn job(&self, number: u64, position: u64, partition: Option<u32>) -> Option<Job<Bytes>> {
+        let is_it = |job: &&Job<Bytes>| (job.position, job.partition()) == (position, partition);
+        self.jobs.lock().running.get(&number)?.0.iter().find(is_it).cloned()
     }
 
     fn is_auto_ack(&self, number: u64) -> bool {
@@ -156,7 +157,8 @@ pub(super) async fn wait(state: Arc<State>, id: u64) -> Answer {
 #[serde(rename_all = "snake_case")]
 pub(super) enum Finished {
     Settle(Settlement),
-    Commit(Vec<Step>),
+    /// The steps, and the partition that the transaction's client is bound to.
+    Commit(Vec<Step>, Option<u32>),
     /// The handler met `NO_LEADER`. It runs again, which counts no attempt.
     Again(String),
     /// It met an unmet requirement, with this message. The same one twice in a row counts an attempt.
@@ -174,10 +176,13 @@ pub(super) fn finish(state: &State, (id, number, finished): (u64, u64, Finished)
     let handled = match finished {
         Finished::Settle(how) => Handled::Settle(how.into()),
         // With auto-ack the message is done already, so there is nowhere to put a result.
-        Finished::Commit(steps) if matches!(steps[..], [Step::Result { .. }]) && open.is_auto_ack(number) => {
+        Finished::Commit(steps, _)
+            if matches!(steps[..], [Step::Result { .. }]) && open.is_auto_ack(number) =>
+        {
             ().into()
         }
-        Finished::Commit(steps) => transaction::build(state, steps, data)?.into(),
+        Finished::Commit(steps, None) => transaction::build(state, steps, data)?.into(),
+        Finished::Commit(steps, Some(it)) => transaction::build(&state.bound_to(it), steps, data)?.into(),
         Finished::Again(reason) => Handled::Again(reason),
         Finished::Conflict(reason) => Handled::conflict(reason),
         Finished::Backpressure(reason) => Handled::backpressure(reason),

@@ -3,6 +3,7 @@
 from . import aio, errors, options
 from ._codec import Codec
 from ._message import Message, Park, Retry, Snooze
+from ._partitions import partition_of
 from ._reading import Parked, Stored
 from ._results import Committed, Discarded, Entry, Receipt, Redriven, Schedule, Stats
 from ._status import Failure, Status
@@ -49,4 +50,5 @@ __all__ = [
     "aio",
     "errors",
     "options",
+    "partition_of",
 ]

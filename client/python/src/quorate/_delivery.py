@@ -6,15 +6,21 @@ from typing import Any, TypeVar, overload
 from ._codec import T
 from ._message import Received
 from ._wire import dump, millis
-from .errors import SettleError, _from_wire, _partial
+from .errors import QuorateError, SettleError, _from_wire, _partial
 from .options import Duration
 
 
 def raise_failures(failed: list[dict[str, Any]]) -> None:
     if failed:
-        failures = {int(one["position"]): _from_wire(one["error"]) for one in failed}
+        failures: dict[int, QuorateError] = {}
+        by_partition: dict[int | None, dict[int, QuorateError]] = {}
+        for one in failed:
+            position, cause = int(one["position"]), _from_wire(one["error"])
+            failures.setdefault(position, cause)
+            by_partition.setdefault(one["partition"], {})[position] = cause
         first = next(iter(failures.values()))
-        raise _partial(SettleError(f"{len(failed)} of the settles failed: {first}"), first, failures=failures)
+        error = SettleError(f"{len(failed)} of the settles failed: {first}")
+        raise _partial(error, first, failures=failures, by_partition=by_partition)
 
 
 class BaseDelivery(Received[T]):
@@ -23,7 +29,7 @@ class BaseDelivery(Received[T]):
     def ack_nowait(self) -> None:
         """Acknowledges in the background. The consumer's `flush` and `close` raise a failure."""
         self._settled = True
-        if failed := self._ack_later([self._row[:2]]):
+        if failed := self._ack_later([self._lease()]):
             raise _from_wire(failed[0]["error"])
 
     def _ack_later(self, leases: list[Any]) -> list[dict[str, Any]]:
@@ -33,12 +39,12 @@ class BaseDelivery(Received[T]):
 
     async def _settle(self, how: object) -> None:
         self._settled = True
-        failed, _ = await self._source._link.call("consumer.settle", (self._source._id, [self._row[:2]], how))
+        failed, _ = await self._source._link.call("consumer.settle", (self._source._id, [self._lease()], how))
         if failed:
             raise _from_wire(failed[0]["error"])
 
     async def _extend(self, by: Duration | None) -> None:
-        await self._source._link.call("consumer.extend", (self._source._id, self._row[:2], millis("by", by)))
+        await self._source._link.call("consumer.extend", (self._source._id, self._lease(), millis("by", by)))
 
 
 D = TypeVar("D", bound=BaseDelivery[Any])
@@ -76,7 +82,7 @@ class BaseBatch(Sequence[D]):
         raise_failures(failed)
 
     def _claim(self) -> list[Any]:
-        leases = [delivery._row[:2] for delivery in self._deliveries if not delivery._settled]
+        leases = [delivery._lease() for delivery in self._deliveries if not delivery._settled]
         for delivery in self._deliveries:
             delivery._settled = True
         return leases

@@ -32,7 +32,9 @@ class Call:
         self.cancelled, self.span = threading.Event(), NO_SPAN
 
     def __str__(self) -> str:
-        return f"message {self.jobs[0].position} of {self.queue}"
+        job = self.jobs[0]
+        where = "" if job.partition is None else f" in partition {job.partition}"
+        return f"message {job.position} of {self.queue}{where}"
 
 
 class BaseJob(Received[T]):
@@ -54,11 +56,15 @@ class BaseJob(Received[T]):
         return self._cancelled.wait(limit)
 
     def _held(self) -> object:
-        return {"job": (self._source._id, self._number, self._row[0])}
+        return {"job": (self._source._id, self._number, self._row[0], self.partition)}
+
+    def _local(self) -> Any:
+        return self._source._link.local_client(self.partition, self._transactions)
 
     async def _progress(self, value: object) -> None:
         report = json_text(value, "the progress", PROGRESS_BYTES_MAX)
-        await self._source._link.call("progress", (self._source._id, self._number, self._row[0], report))
+        job = self._source._id, self._number, self._row[0], self.partition
+        await self._source._link.call("progress", (*job, report))
 
 
 J = TypeVar("J", bound=BaseJob[Any])

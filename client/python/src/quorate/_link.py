@@ -92,6 +92,10 @@ class Op:
 
 
 class Link:
+    partition: int | None = None
+    # Creates the client of `job.local()` from a partition and the job's list of transactions.
+    local_client: Callable[[int | None, list[Any]], Any]
+
     def __init__(self, connect: Callable[[], _native.Engine]) -> None:
         self._connect = connect
         self.is_closed = False
@@ -102,6 +106,11 @@ class Link:
     def _reset(self) -> None:
         self.engine = self._connect()
         self.resources: set[Resource] = set()
+
+    @property
+    def root(self) -> "Link":
+        """The link that owns the engine."""
+        return self
 
     def is_forked(self) -> bool:
         return self._pid != os.getpid()
@@ -161,6 +170,38 @@ class Link:
 
     def _watched_inbox(self) -> _native.Inbox | None:
         return watcher.inbox if (watcher := _gevent.watcher()) else None
+
+
+class BoundLink(Link):
+    """Makes the calls of another link in one partition. It has no state of its own."""
+
+    def __init__(self, link: Link, partition: int) -> None:
+        self._root, self.partition = link.root, partition
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._root, name)
+
+    @property
+    def root(self) -> Link:
+        return self._root
+
+    def renew(self) -> None:
+        self._root.renew()
+
+    def post(self, op: str, json: str, data: bytes = b"", inbox: _native.Inbox | None = None) -> Op:
+        return self._root.post(f"{op}@{self.partition}", json, data, inbox)
+
+    async def wait(self, op: Op, deadline: float | None = None) -> bool:
+        return await self._root.wait(op, deadline)
+
+    async def cooperate(self) -> None:
+        await self._root.cooperate()
+
+    def lock(self) -> AbstractAsyncContextManager[None]:
+        return self._root.lock()
+
+    def _watched_inbox(self) -> _native.Inbox | None:
+        return self._root._watched_inbox()
 
 
 class Resource(ABC):

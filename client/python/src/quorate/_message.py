@@ -75,6 +75,12 @@ class BaseMessage(Generic[T]):
         return int(self._row[0])
 
     @property
+    def partition(self) -> int | None:
+        """Positions and tokens count within it. `None` if neither the queue nor the client has one."""
+        partition: int | None = self._row[11]
+        return partition
+
+    @property
     def published_at(self) -> datetime:
         return moment(self._row[3])
 
@@ -155,7 +161,10 @@ class Received(BaseMessage[T]):
 
     @property
     def token(self) -> int:
-        """The fencing token: greater than that of every earlier delivery in the subscription."""
+        """The fencing token: greater than that of every earlier delivery in the subscription.
+
+        Each partition has its own tokens.
+        """
         return int(self._row[1])
 
     @property
@@ -166,9 +175,13 @@ class Received(BaseMessage[T]):
     def __repr__(self) -> str:
         return f"<{type(self).__name__} position={self.position} attempt={self.attempt}>"
 
+    def _lease(self) -> object:
+        row = self._row
+        return row[0], row[1], row[11]
+
     def _held(self) -> object:
         """Names the message in a transaction."""
-        return {"delivery": (self._source._id, self._row[:2])}
+        return {"delivery": (self._source._id, self._lease())}
 
 
 RELEASE: object = {"release": {}}

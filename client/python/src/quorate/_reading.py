@@ -1,13 +1,15 @@
 """Reads messages without leasing them, a page at a time."""
 
+import weakref
 from abc import abstractmethod
 from collections import deque
 from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import suppress
 from typing import Any, TypeVar
 
 from . import errors
 from ._codec import Codec, T
-from ._link import Link, block, log
+from ._link import Link, block, log, next_id
 from ._message import BaseMessage
 from ._status import Failure, failures
 
@@ -83,7 +85,7 @@ class Pages(AsyncIterator[M]):
     async def _look(self, kind: Any, look: object, given: bytes = b"") -> Any:
         page, data = await self._link.call("inspect", (*self._place, look), given)
         self._page.extend(kind(self._codec, one, data) for one in page["messages"])
-        return page["next"]
+        return page
 
 
 class ParkedPages(Pages[Parked[Any]]):
@@ -91,36 +93,59 @@ class ParkedPages(Pages[Parked[Any]]):
         self, link: Link, place: tuple[str, str], codec: Codec[Any], which: object, data: bytes
     ) -> None:
         super().__init__(link, place, codec)
-        self._which, self._data, self._from = which, data, "0"
+        self._which, self._data, self._from = which, data, None
 
     async def _fetch(self) -> None:
         look = {"parked": {"which": self._which, "from": self._from}}
-        self._from = await self._look(Parked, look, self._data)
-        self._has_more = self._from != "0"
+        self._from = (await self._look(Parked, look, self._data))["next"]
+        self._has_more = self._from is not None
+
+
+def _close_reader(link: Link, id: int) -> None:
+    with suppress(errors.ForkedError):
+        link.post("reader.close", str(id))
 
 
 class LogPages(Pages[Stored[T]]):
     def __init__(self, link: Link, queue: str, codec: Codec[T], start: object, follow: bool) -> None:
         super().__init__(link, (queue, ""), codec)
-        self._start, self._follow = start, follow
+        self._follow = follow
+        self._ask = {
+            "id": (id := next_id()),
+            "number": 0,
+            "start": start,
+            "count": LOG_PAGE,
+            "follow": follow,
+        }
+        # The native reader of a partitioned queue stays open between pages.
+        weakref.finalize(self, _close_reader, link, id).atexit = False
         # The first call does not wait, so that "latest" is a position before anything can be cancelled.
         self._wait_ms: int | None = None
 
     async def _fetch(self) -> None:
-        look = {"log": {"start": self._start, "count": LOG_PAGE, "wait_ms": self._wait_ms}}
         try:
-            if position := await self._look(Stored, look):
-                self._start = {"position": position}
+            page = await self._look(Stored, {"log": {**self._ask, "wait_ms": self._wait_ms}})
+            self._ask["number"] = page["number"]
+            if page["next"]:
+                self._ask["start"] = {"position": page["next"]}
         except (errors.NoLeaderError, errors.TimeoutError) as error:
             if self._wait_ms is None:
                 raise
             log.warning("the reader is disconnected; retrying: %s", error)
-        # One warning for a page, because there may be a gap before every message.
-        if gaps := [gap for message in self._page for gap in message.missing]:
-            found = self._place[0], sum(map(len, gaps)), gaps[0][0], gaps[-1][-1]
-            log.warning("reading %s: %d of the positions %d to %d are no longer stored", *found)
+        self._warn_of_gaps()
         self._wait_ms = LOG_WAIT_MS if self._follow else None
         self._has_more = self._follow or bool(self._page)
+
+    def _warn_of_gaps(self) -> None:
+        """One warning for each partition in a page, because there may be a gap before every message."""
+        by_partition: dict[int | None, list[range]] = {}
+        for message in self._page:
+            for gap in message.missing:
+                by_partition.setdefault(message.partition, []).append(gap)
+        for partition, gaps in by_partition.items():
+            where = self._place[0] + ("" if partition is None else f" in partition {partition}")
+            found = where, sum(map(len, gaps)), gaps[0][0], gaps[-1][-1]
+            log.warning("reading %s: %d of the positions %d to %d are no longer stored", *found)
 
 
 class Blocking(Iterator[M]):

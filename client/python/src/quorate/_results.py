@@ -73,7 +73,10 @@ class Schedule:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Stats:
-    """The counters of a subscription. `length` counts its unfinished messages."""
+    """The counters of a subscription. `length` counts its unfinished messages.
+
+    For a partitioned queue they are sums, and the positions are 0, unless the client is bound to a partition.
+    """
 
     length: int
     ready: int
@@ -89,3 +92,5 @@ class Stats:
     first_position: int
     last_position: int
     oldest_age: timedelta
+    in_transit: int = 0
+    """Messages on their way to their partition, which no other counter includes."""

@@ -44,7 +44,8 @@ class Run(Resource):
         self._job, self._batch = kinds
         self._on_undecodable = on_undecodable
         self._is_async = is_async(handler)
-        is_green = not isinstance(link, LoopLink) and _gevent.watcher() is not None
+        root = link.root
+        is_green = not isinstance(root, LoopLink) and _gevent.watcher() is not None
         if is_green and self._is_async:
             raise errors.ConfigError(NO_LOOP)
         self._calls_max = 2 * options["concurrency"] + STUCK_MAX
@@ -60,11 +61,11 @@ class Run(Resource):
         if self.op.call is None:
             self.op.value()
         self._server: asyncio.Task[None] | threading.Thread
-        if isinstance(link, LoopLink):
-            self._server = asyncio.create_task(self._serve(link))
+        if isinstance(root, LoopLink):
+            self._server = asyncio.create_task(self._serve(root))
         else:
             # Greenlets share a thread, so an event loop in one would count as running in all of them.
-            serve = (lambda: block(self._serve(link))) if is_green else self._serve_in_own_loop
+            serve = (lambda: block(self._serve(root))) if is_green else self._serve_in_own_loop
             self._server = threading.Thread(target=serve, name="quorate", daemon=True)
             threaded.add(self)
             self._server.start()
@@ -142,7 +143,7 @@ class Run(Resource):
                 self.abort()
                 for peer in self.peers:
                     peer.stop()
-                if link is not self._link:
+                if link is not self._link.root:
                     link.detach()
         if self._tasks:
             await asyncio.wait(self._tasks.values(), timeout=HURRY)

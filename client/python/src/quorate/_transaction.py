@@ -21,10 +21,10 @@ CHILDREN_MAX = 100_000
 
 
 class BaseQueue(Generic[T]):
-    def __init__(self, name: str, codec: Codec[T]) -> None:
+    def __init__(self, name: str, codec: Codec[T], partition: int | None) -> None:
         if not text("a queue's name", name):
             raise ConfigError("a queue's name must not be empty")
-        self._name, self._codec = name, codec
+        self._name, self._codec, self._partition = name, codec, partition
 
     @property
     def name(self) -> str:
@@ -87,16 +87,16 @@ class BaseTransaction:
 
     def cancel(self, queue: BaseQueue[Any], message: int | str, *, if_delayed: bool = False) -> Self:
         """Cancels a delayed message by position or id. If it is due, this fails unless `if_delayed`."""
-        named = {"queue": queue_name(queue), "message": _named(message)}
+        named = {"queue": self._here(queue), "message": _named(message)}
         return self._add(cancel={**named, "if_delayed": if_delayed})
 
     def cancel_unfinished(self, queue: BaseQueue[Any], message: int | str) -> Self:
         """Cancels a message by position or id, also while it runs. This fails if it is finished."""
-        return self._add(cancel_unfinished={"queue": queue_name(queue), "message": _named(message)})
+        return self._add(cancel_unfinished={"queue": self._here(queue), "message": _named(message)})
 
     def take_parked(self, queue: BaseQueue[Any], position: int, *, subscription: str = "default") -> Self:
         """Removes a parked message, such as to publish a repaired one. This fails if it is not parked."""
-        place = {"queue": queue_name(queue), "subscription": text("subscription", subscription)}
+        place = {"queue": self._here(queue), "subscription": text("subscription", subscription)}
         return self._add(take_parked={**place, "position": str(integer("position", position))})
 
     def fan_in(
@@ -159,7 +159,7 @@ class BaseTransaction:
     def require_tail(self, queue: BaseQueue[Any], position: int) -> Self:
         """Requires the last message published to have this position. 0 means that there was none."""
         return self._add(
-            require_tail={"queue": queue_name(queue), "position": str(integer("position", position))}
+            require_tail={"queue": self._here(queue), "position": str(integer("position", position))}
         )
 
     def require_length_below(
@@ -167,7 +167,7 @@ class BaseTransaction:
     ) -> Self:
         """Requires fewer than `length` unfinished messages."""
         required = {
-            "queue": queue_name(queue),
+            "queue": self._here(queue),
             "subscription": subscription,
             "length": integer("length", length),
         }
@@ -187,8 +187,17 @@ class BaseTransaction:
         message = outgoing(codec, value, options, self._data)
         return {"queue": queue, "content_type": codec.content_type, "message": message}
 
+    def _here(self, queue: BaseQueue[Any]) -> str:
+        """The step would otherwise act on another partition than the one that its queue is bound to."""
+        name = queue_name(queue)
+        if queue._partition not in (None, self._link.partition):
+            raise ConfigError(
+                f"{name!r} is bound to partition {queue._partition}, but the transaction is not"
+            )
+        return name
+
     def _held(self, message: Received[Any]) -> object:
-        if not isinstance(message, Received) or message._source._link is not self._link:
+        if not isinstance(message, Received) or message._source._link.root is not self._link.root:
             raise ConfigError(f"expected a delivery or job of the transaction's client, not {message!r}")
         return message._held()
 

@@ -34,15 +34,19 @@ def of_returned(call: Call, link: Link, result: object) -> Verdict:
     if any(one._steps and not one._is_decided and one is not result for one in call.transactions):
         raise errors.ConfigError(FORGOTTEN)
     if isinstance(result, BaseTransaction):
-        if result._link is not link:
+        if result._link.root is not link.root:
             raise errors.ConfigError("a handler must return a transaction of its own client")
-        return ACK if result._is_committed else ({"commit": result._unsent()}, bytes(result._data))
+        return ACK if result._is_committed else _commit(result)
     if not call.is_batch and result is not None and (job := call.jobs[0]).id and not job._settled:
         try:
-            return {"commit": BaseTransaction(link).result(job, result)._steps}, b""
+            return _commit(BaseTransaction(link).result(job, result))
         except errors.EncodeError as error:  # the work is done, and must not be repeated
             log.warning("acknowledging %s without its result: %s", call, error)
     return ACK
+
+
+def _commit(transaction: BaseTransaction) -> Verdict:
+    return {"commit": (transaction._unsent(), transaction._link.partition)}, bytes(transaction._data)
 
 
 def of_undecodable(call: Call, error: errors.DecodeError, policy: str) -> Verdict:

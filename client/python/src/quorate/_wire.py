@@ -15,6 +15,8 @@ from .options import Duration, Selector, Start
 
 SECONDS_MAX = 1000 * 365 * 86_400
 PRIORITY_MAX = 127
+PARTITIONS_MAX = 1024
+MOST = {"priority": PRIORITY_MAX, "partition": PARTITIONS_MAX - 1, "partitions": PARTITIONS_MAX}
 UNSET_IF_EMPTY = {
     "keep_status_ms",
     "rate",
@@ -153,7 +155,7 @@ def _option(name: str, value: Any, hint: Any, data: bytearray) -> tuple[str, Any
     if str in kinds:
         return name, text(name, os.fspath(value) if isinstance(value, os.PathLike) else value)
     if int in kinds:
-        return name, integer(name, value, most=PRIORITY_MAX) if name == "priority" else integer(name, value)
+        return name, integer(name, value, most=MOST[name]) if name in MOST else integer(name, value)
     if timedelta in kinds:
         return f"{name}_ms", millis(name, value)
     if datetime in kinds:

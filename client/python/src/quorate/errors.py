@@ -65,7 +65,9 @@ class SettleError(QuorateError):
 
     reason = ""
     failures: Mapping[int, QuorateError] = {}
-    """By position."""
+    """By position. Positions repeat between partitions, so it may hold only one of several failures."""
+    by_partition: Mapping[int | None, Mapping[int, QuorateError]] = {}
+    """The same for each partition. The key is `None` without partitions, and for `flush` and `close`."""
 
 
 def _partial(error: QuorateError, first: QuorateError, **fields: object) -> QuorateError:
@@ -312,6 +314,22 @@ class UnknownShardError(QuorateError):
 
 class ShardsLaggingError(QuorateError):
     """A revocation is committed, but some shards have not confirmed it."""
+
+
+class PartitionRequiredError(QuorateError):
+    """The call needs one partition of a partitioned queue. Make it through `client.partition(n)`."""
+
+
+class CrossPartitionError(QuorateError):
+    """A transaction spans partitions, or has keys beside a partitioned lease without `job.local()`."""
+
+
+class TooFewPartitionsError(QuorateError):
+    """The namespace has fewer partitions than the queue needs."""
+
+
+class InTransitError(QuorateError):
+    """The request is committed, but has not reached another partition yet."""
 
 
 class ShuttingDownError(QuorateError):

@@ -34,6 +34,8 @@ class WaiterOptions(TypedDict, total=False):
     ttl: Duration | None
     priority: int | None
     """0 to 127, in a queue with `priorities`."""
+    partition: int | None
+    """In a partitioned queue. By default the key decides, and then the id."""
 
 
 class MessageOptions(WaiterOptions, total=False):
@@ -157,3 +159,5 @@ class QueueOptions(SubscriptionOptions, total=False):
     retain: Retain | None
     routes: Sequence[str] | None
     trace_bytes: int | None
+    partitions: int | None
+    """2 to 1024. Only `Queue.repartition` changes it."""

@@ -172,6 +172,13 @@ impl Queues for Fake {
         Ok(Response::new(v1::UpdateQueueResponse { revision: 1 }))
     }
 
+    async fn repartition(
+        &self,
+        _: Request<v1::RepartitionRequest>,
+    ) -> Result<Response<v1::RepartitionResponse>, Status> {
+        Err(Status::unimplemented("repartition"))
+    }
+
     async fn purge(
         &self,
         _: Request<v1::PurgeQueueRequest>,

@@ -168,7 +168,7 @@ impl State {
         session.holder = request.holder;
         session.epoch += 1;
         let last_seq = session.stored.len() as u64;
-        Ok(v1::ProducerOpened { producer: session.id, epoch: session.epoch, last_seq })
+        Ok(v1::ProducerOpened { producer: session.id, epoch: session.epoch, last_seq, partitions: 0 })
     }
 
     /// Another client opens the session by its name and publishes one message.

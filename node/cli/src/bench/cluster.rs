@@ -28,6 +28,8 @@ pub(super) struct Cluster {
     credit: u32,
     batch: u32,
     keys: Option<Keys>,
+    /// Of each queue, or 0.
+    pub(super) partitions: u32,
 }
 
 /// Message keys, which all producers use in turn.
@@ -52,6 +54,7 @@ impl Cluster {
             credit,
             batch: BATCH,
             keys,
+            partitions: args.partitions(),
         })
     }
 
@@ -137,6 +140,15 @@ impl Consumer for Subscriber {
 
     fn position(delivery: &Delivery<Bytes>) -> Option<u64> {
         Some(delivery.position)
+    }
+
+    fn partition(delivery: &Delivery<Bytes>) -> u32 {
+        delivery.partition().unwrap_or(0)
+    }
+
+    /// Without partitions, the positions already show the order of every key.
+    fn key(delivery: &Delivery<Bytes>) -> Option<u64> {
+        delivery.partition().and_then(|_| std::str::from_utf8(&delivery.meta.key).ok()?.parse().ok())
     }
 
     async fn ack(&mut self, batch: &mut Vec<Delivery<Bytes>>) -> Result<(), Error> {

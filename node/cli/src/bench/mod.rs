@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::Failure;
 use super::options::Options;
+use super::partition::{self, Part};
 use super::stop::Stop;
 use super::units::{duration, size};
 use cluster::Cluster;
@@ -52,6 +53,8 @@ Examples:
     quorate bench pipeline --producers 4 --consumers 4 --seconds 2
   Measure end-to-end latency at a fixed rate, over two queues:
     quorate bench pipeline --rate 2000 --queues 2 --seconds 2
+  Measure one queue that is ordered by key, with four partitions in one shard:
+    quorate bench pipeline --keys 1000 --partitions 4 --shards 1 --seconds 2
 ")]
     Pipeline(Args),
     /// Benchmark transactions: each one acknowledges a message, writes a key and publishes a follow-up
@@ -89,7 +92,7 @@ pub(super) struct Args {
     /// Number of consumers, 1 to 10000, at least one per queue; ignored by `publish`.
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     consumers: u32,
-    /// Maximum unconfirmed messages per producer, 1 to 262144.
+    /// Maximum unconfirmed messages per producer and partition, 1 to 262144.
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..=i64::from(PRODUCER_WINDOW_MAX)))]
     window: u32,
     /// Message body size, at most 16MiB.
@@ -101,6 +104,15 @@ pub(super) struct Args {
     /// Give messages one of this many keys in turn, and deliver them in order by key [default: no keys].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keys: Option<u32>,
+    /// Divide each queue into this many partitions, up to 1024. The namespace keeps the partitions and shards
+    /// that this adds, so use one for benchmarks. Transactions keep their message's key and write the KV keys
+    /// of its partition [default: 1].
+    #[arg(long, value_name = "P", value_parser = partition::count())]
+    partitions: Option<u32>,
+    /// Use at most this many shards, 1 to 64, if the namespace needs more partitions. 1 keeps them in the
+    /// namespace's own shard [default: a data shard for each].
+    #[arg(long, value_name = "N", value_parser = partition::shards(), requires = "partitions")]
+    shards: Option<u32>,
     /// Total publish rate of all producers, in messages per second [default: no limit].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     rate: Option<u64>,
@@ -115,6 +127,11 @@ pub(super) struct Args {
 }
 
 impl Args {
+    /// 0 for queues without partitions.
+    fn partitions(&self) -> u32 {
+        self.partitions.filter(|count| *count > 1).unwrap_or(0)
+    }
+
     fn load(&self) -> Load {
         Load {
             producers: self.producers,
@@ -184,7 +201,14 @@ async fn measure(client: &Client, args: &Args, names: &[String], work: Work) -> 
         queue.default_subscription.order = DeliveryOrder::Key;
     }
     for name in names {
-        client.queues().create(name, queue.clone()).await?;
+        let (NewQueue { settings, default_subscription: sub }, queues) = (queue.clone(), client.queues());
+        let create =
+            queues.create_partitioned(name, args.partitions(), args.shards.unwrap_or(0), sub, settings);
+        if args.partitions() > 0 {
+            partition::adding(client, create).await?
+        } else {
+            create.await?
+        };
     }
     match work {
         Work::Receive(messages) => drain(args, names, messages).await,
@@ -249,7 +273,13 @@ async fn stored(client: &Client, names: &[String]) -> Result<u64, Failure> {
 async fn clean(client: &Client, args: &Args, names: &[String], work: Work) -> Result<(), Failure> {
     let queues = client.queues();
     let mut trouble = Ok(());
-    if let (Work::Transact(shape), Some(next)) = (work, names.last()) {
+    if let (Work::Transact(_), Some(next), 1..) = (work, names.last(), args.partitions()) {
+        let parts: Vec<Part> = (0..args.partitions()).map(|number| Part::new(client, Some(number))).collect();
+        let delete = async |client: &Client| client.kv().delete_prefix(&format!("{next}/")).await;
+        if let Some(failure) = partition::ask_each(&parts, delete).await.into_iter().find_map(Result::err) {
+            trouble = Err(failure.about(&format!("failed to delete the keys under {next}/")));
+        }
+    } else if let (Work::Transact(shape), Some(next)) = (work, names.last()) {
         let keys: Vec<String> =
             (0..shape.keys(args.consumers)).map(|index| workflow::key(next, index)).collect();
         for some in keys.chunks(TRANSACTION_PARTS_MAX) {

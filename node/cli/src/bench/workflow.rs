@@ -1,12 +1,10 @@
 //! The `bench transact` workload: for each message, a worker acknowledges it, records its progress in a key
 //! and publishes a follow-up message, all in one transaction.
 
-use std::collections::VecDeque;
-
 use bytes::Bytes;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use quorate_client::{Client, Delivery, Error};
+use quorate_client::{Client, Delivery, Error, Message};
 use quorate_load::{Broker, Consumer, Percentiles, Tally};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -98,10 +96,17 @@ impl Broker for Workflow {
     async fn consumer(&self, index: usize) -> Result<Worker, Error> {
         let Steps { next, shape, workers, .. } = &self.steps;
         let own = (index..shape.keys(*workers)).step_by(*workers as usize);
+        let client = self.cluster.consuming(index);
+        let clients = match self.cluster.partitions {
+            0 => vec![client.clone()],
+            count => (0..count).map(|number| client.partition(number)).collect(),
+        };
         Ok(Worker {
             messages: self.cluster.consumer(index).await?,
-            client: self.cluster.consuming(index).clone(),
-            keys: own.map(|index| (key(next, index), 0)).collect(),
+            keys: own.map(|index| key(next, index)).collect(),
+            turn: 0,
+            versions: vec![Vec::new(); clients.len()],
+            clients,
             steps: self.steps.clone(),
             tally: Tally::default(),
         })
@@ -111,9 +116,13 @@ impl Broker for Workflow {
 /// Commits a transaction for each message, side by side for those that came together.
 pub(super) struct Worker {
     messages: Subscriber,
-    client: Client,
-    /// With their versions, the next one first.
-    keys: VecDeque<(String, u64)>,
+    /// One for each partition.
+    clients: Vec<Client>,
+    keys: Vec<String>,
+    /// Index of the key to write next.
+    turn: usize,
+    /// By partition and key. A key that was not written there has version 0, or no entry.
+    versions: Vec<Vec<u64>>,
     steps: Steps,
     tally: Tally,
 }
@@ -134,28 +143,42 @@ impl Consumer for Worker {
         Subscriber::position(delivery)
     }
 
+    fn partition(delivery: &Delivery<Bytes>) -> u32 {
+        Subscriber::partition(delivery)
+    }
+
+    fn key(delivery: &Delivery<Bytes>) -> Option<u64> {
+        Subscriber::key(delivery)
+    }
+
     async fn ack(&mut self, batch: &mut Vec<Delivery<Bytes>>) -> Result<(), Error> {
         let began = Instant::now();
-        let next = self.client.raw_queue(&self.steps.next);
         let (is_versioned, count) = (self.steps.shape.kv_keys.is_some(), batch.len());
         let step = |(nth, delivery): (usize, Delivery<Bytes>)| {
-            let nth = nth % self.keys.len();
-            let (key, version) = &self.keys[nth];
-            let mut step = self.client.transaction().ack(&delivery).put(key, delivery.position.to_string());
+            let (at, nth) = (Self::partition(&delivery) as usize, (self.turn + nth) % self.keys.len());
+            let (client, key) = (&self.clients[at], &self.keys[nth]);
+            let mut step = client.transaction().ack(&delivery).put(key, delivery.position.to_string());
             if is_versioned {
-                step = step.require_version(key, *version);
+                step = step.require_version(key, self.versions[at].get(nth).copied().unwrap_or(0));
             }
-            step.publish(&next, delivery.value).commit().map(move |done| (nth, done))
+            // With the same key, the next message stays in this partition.
+            let kept = delivery.partition().map(|_| delivery.meta.key.clone()).unwrap_or_default();
+            let message = Message::new(delivery.value).key(kept);
+            step.publish(&client.raw_queue(&self.steps.next), message)
+                .commit()
+                .map(move |done| (at, nth, done))
         };
         let mut steps: FuturesUnordered<_> = batch.drain(..).enumerate().map(step).collect();
-        while let Some((nth, done)) = steps.next().await {
-            self.keys[nth].1 = done?.versions.first().copied().unwrap_or(0);
+        while let Some((at, nth, done)) = steps.next().await {
+            let versions = &mut self.versions[at];
+            versions.resize(versions.len().max(nth + 1), 0);
+            versions[nth] = done?.versions.first().copied().unwrap_or(0);
             self.tally.messages += 1;
             if began >= self.steps.from {
                 self.tally.record(began.elapsed());
             }
         }
-        self.keys.rotate_left(count % self.keys.len());
+        self.turn = (self.turn + count) % self.keys.len();
         Ok(())
     }
 

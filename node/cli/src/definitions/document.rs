@@ -1,9 +1,9 @@
 //! The top-level schema of a definitions file: namespaces, quotas, users and grants.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_amqp::declare::{Policy, policies};
-use quorate_client::{Client, Error, Reason};
+use quorate_client::{Client, Error, QueueDetails, Reason};
 use quorate_terms::routing::{AMQP_EXCLUSIVE_LABEL, AMQP_REPLY_TO};
 
 use super::queue::Queue;
@@ -23,9 +23,12 @@ section! {
 }
 
 section! {
-    /// Without `quotas` they stay as they are: a team's file need not know them.
+    /// Without `quotas` they stay as they are: a team's file need not know them. With `partitions` it is in
+    /// data shards, unless it `starts-in-shard-0`, as one does that was created without partitions.
     Namespace {
         partitions: Option<u32>,
+        shards: Option<u32>,
+        starts_in_shard_0: bool,
         quotas: Option<Quotas>,
         queues: BTreeMap<String, Queue>,
         exchanges: BTreeMap<String, Exchange>,
@@ -68,12 +71,18 @@ impl Document {
         let mut all = Self::default();
         for found in client.namespaces().list().await? {
             if like.is_none_or(|like| like.namespaces.contains_key(&found.name)) {
-                let quorate_client::NamespaceDetails { keys, shard, .. } =
+                let quorate_client::NamespaceDetails { keys, shard, partition_shards, .. } =
                     client.namespaces().details(&found.name).await?;
                 let (keys, idempotency_keys) = (keys.keys_max, keys.idempotency_keys_max);
                 let quotas = given(Quotas { keys, idempotency_keys, ..found.quotas.into() });
-                let mut namespace =
-                    Namespace { partitions: (shard != 0).then_some(1), quotas, ..Namespace::default() };
+                let count = partition_shards.len().max(1) as u32;
+                let mut namespace = Namespace {
+                    partitions: (shard != 0 || count > 1).then_some(count),
+                    shards: (count > 1).then(|| BTreeSet::from_iter(partition_shards).len() as u32),
+                    starts_in_shard_0: shard == 0 && count > 1,
+                    quotas,
+                    ..Namespace::default()
+                };
                 namespace.fetch(&client.in_namespace(&found.name)).await?;
                 all.namespaces.insert(found.name, namespace);
             }
@@ -103,13 +112,14 @@ impl Namespace {
     /// Leaves out the queues that end with an AMQP connection, and the bindings to them.
     async fn fetch(&mut self, client: &Client) -> Result<(), Failure> {
         let topology = client.topology();
-        for info in client.queues().list().await? {
+        for QueueDetails { queue: info, partitions, .. } in client.queues().list_details().await? {
             let options = found(topology.queue(&info.name).await)?.map(|it| it.options).unwrap_or_default();
             if options.labels.contains_key(AMQP_EXCLUSIVE_LABEL) || info.name.starts_with(AMQP_REPLY_TO) {
                 continue;
             }
             let Some(subscriptions) = found(client.subscriptions(&info.name).list().await)? else { continue };
-            let mut queue = Queue { options: given(options.into()), ..Queue::of(info.settings)? };
+            let (partitions, options) = (given(partitions), given(options.into()));
+            let mut queue = Queue { partitions, options, ..Queue::of(info.settings)? };
             let mut limits = found(client.subscriptions(&info.name).options().await)?.unwrap_or_default();
             for sub in subscriptions {
                 let limits = Limits::of(limits.remove(&sub.name).unwrap_or_default());

@@ -2,16 +2,17 @@
 
 use std::fs::File;
 
-use quorate_client::{Client, NewUser, Quotas, Start};
+use quorate_client::{Client, NewQueue, NewUser, Quotas, Start};
 use quorate_terms::limits::QUEUES_MAX;
 use quorate_terms::text;
 use serde_json::json;
 
 use super::document::Document;
-use super::plan::{Action, Step, plan, unlisted};
+use super::plan::{Action, Spread, Step, plan, unlisted};
 use crate::Failure;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line, warn};
+use crate::partition::adding;
 use crate::units::many;
 
 #[derive(clap::Args)]
@@ -23,7 +24,8 @@ Examples:
     quorate import definitions.yaml
 
 Whatever is not in the file is left unchanged, and so are the options of a queue
-without `options`. Other omitted settings are reset to their defaults.
+without `options`, and partitions without `partitions`. Other omitted settings
+are reset to their defaults.
 ")]
 pub(crate) struct Args {
     /// YAML or JSON file in the format of `quorate export`; - reads standard input.
@@ -50,7 +52,12 @@ pub(crate) async fn run(Args { file, dry_run, options }: Args) -> Result<(), Fai
     }
     let count = many(steps.len() as u64, "change");
     let mut quotas = Vec::new();
-    let applied = apply(&client, steps, &mut quotas, (dry_run, options.output)).await;
+    let adds_partitions = steps.iter().any(|step| {
+        use Action::{AddPartitions, CreateNamespace, CreatePartitionedQueue};
+        matches!(step.action, CreateNamespace(_, true) | AddPartitions(_) | CreatePartitionedQueue(..))
+    });
+    let applying = apply(&client, steps, &mut quotas, (dry_run, options.output));
+    let applied = if adds_partitions { adding(&client, applying).await } else { applying.await };
     for (namespace, quotas) in quotas {
         let set = client.namespaces().update(&namespace, quotas, None).await;
         set.map_err(|error| Failure::from(error).about(&format!("set the quotas of {namespace}")))?;
@@ -135,8 +142,10 @@ fn limits(bytes: usize) -> serde_saphyr::Options {
 fn words(action: &Action) -> (&'static str, &'static str) {
     match action {
         Action::CreateNamespace(..) => ("create", "namespace"),
-        Action::UpdateNamespace(_) | Action::SetKeyQuotas(..) => ("update", "namespace"),
-        Action::CreateQueue(_) => ("create", "queue"),
+        Action::UpdateNamespace(_) | Action::SetKeyQuotas(..) | Action::AddPartitions(_) => {
+            ("update", "namespace")
+        }
+        Action::CreateQueue(_) | Action::CreatePartitionedQueue(..) => ("create", "queue"),
         Action::UpdateQueue(_) | Action::ReplaceOptions(_) => ("update", "queue"),
         Action::CreateExchange(_) => ("create", "exchange"),
         Action::UpdateExchange(_) => ("update", "exchange"),
@@ -157,9 +166,19 @@ async fn carry_out(client: &Client, path: &[String], action: Action) -> Result<(
     let subscriptions = || client.in_namespace(&path[0]).subscriptions(&path[1]);
     let topology = || client.in_namespace(&path[0]).topology();
     let done = match action {
-        Action::CreateNamespace(quotas, None) => client.namespaces().create(name, quotas).await,
-        Action::CreateNamespace(quotas, Some(partitions)) => {
-            client.namespaces().create_partitioned(name, quotas, partitions).await.map(drop)
+        Action::CreateNamespace(quotas, false) => client.namespaces().create(name, quotas).await,
+        Action::CreateNamespace(quotas, true) => {
+            client.namespaces().create_partitioned(name, quotas, 1).await.map(drop)
+        }
+        Action::AddPartitions(Spread { partitions, shards }) => {
+            client.namespaces().add_partitions(name, partitions, shards).await
+        }
+        Action::CreatePartitionedQueue(new, Spread { partitions, shards }) => {
+            let NewQueue { settings, default_subscription } = *new;
+            queues()
+                .create_partitioned(name, partitions, shards, default_subscription, settings)
+                .await
+                .map(drop)
         }
         Action::UpdateNamespace(quotas) => client.namespaces().update(name, quotas, None).await.map(drop),
         Action::SetKeyQuotas(keys, once) => {

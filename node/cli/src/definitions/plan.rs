@@ -6,6 +6,7 @@ use quorate_amqp::declare::{Policies, Policy};
 use quorate_client::{
     Binding, Exchange, Forward, Grant, NewQueue, QueueOptions, QueueSettings, Quotas, SubscriptionSettings,
 };
+use quorate_terms::partitions::{PARTITIONS_MAX, SHARDS_MAX};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -13,6 +14,7 @@ use super::document::{Document, Namespace, User};
 use super::queue::Queue;
 use super::subscription::{Limits, Subscription};
 use super::topology::{self, Options};
+use crate::partition::check_namespace;
 use crate::{Failure, grant};
 
 const DEFAULT: &str = "default";
@@ -27,13 +29,22 @@ pub(super) struct Step {
     pub(super) changes: Vec<String>,
 }
 
+/// A number of partitions, on at most so many shards; 0 is the default.
+#[derive(Clone, Copy)]
+pub(super) struct Spread {
+    pub(super) partitions: u32,
+    pub(super) shards: u32,
+}
+
 pub(super) enum Action {
-    /// With its partitions, unless it is for shard 0.
-    CreateNamespace(Quotas, Option<u32>),
+    /// And whether it goes to a data shard.
+    CreateNamespace(Quotas, bool),
+    AddPartitions(Spread),
     UpdateNamespace(Quotas),
     /// The quotas on keys and on idempotency keys.
     SetKeyQuotas(u64, u64),
     CreateQueue(Box<(NewQueue, QueueOptions)>),
+    CreatePartitionedQueue(Box<NewQueue>, Spread),
     ReplaceOptions(QueueOptions),
     CreateExchange(Exchange),
     UpdateExchange(Exchange),
@@ -72,7 +83,9 @@ pub(super) fn plan(there: &Document, wanted: &Document) -> Result<Vec<Step>, Fai
         | Action::UpdateNamespace(_)
         | Action::SetKeyQuotas(..)
         | Action::CreateExchange(_)
+        | Action::AddPartitions(_)
         | Action::CreateQueue(_)
+        | Action::CreatePartitionedQueue(..)
         | Action::ReplaceOptions(_)
         | Action::UpdateQueue(_) => 0,
         Action::SetPolicies(_) => 2,
@@ -107,6 +120,36 @@ fn check_targets(step: &Step, there: &Document, wanted: &Document) -> Result<(),
     }
 }
 
+fn check_range(field: &str, value: Option<u32>, most: u32) -> Result<(), Failure> {
+    if value.is_none_or(|value| (1..=most).contains(&value)) {
+        return Ok(());
+    }
+    Err(Failure::new(format!("{field} must be 1 to {most}"), format!("correct or remove `{field}`")))
+}
+
+fn check_spread(there: Option<&Namespace>, wanted: &Namespace) -> Result<(), Failure> {
+    check_range("partitions", wanted.partitions, PARTITIONS_MAX)?;
+    check_range("shards", wanted.shards, SHARDS_MAX)?;
+    let is_in_shard_0 = |of: &Namespace| of.partitions.is_none() || of.starts_in_shard_0;
+    if wanted.partitions == Some(1) && !is_in_shard_0(wanted) && there.is_some_and(is_in_shard_0) {
+        let what = "a namespace can only be put in a data shard when it is created";
+        return Err(Failure::new(what, "correct or remove `partitions`"));
+    }
+    Ok(())
+}
+
+/// An import never remaps keys: that needs a drained queue, and a decision.
+fn check_count(there: Option<&Queue>, wanted: &Queue) -> Result<(), Failure> {
+    check_range("partitions", wanted.partitions, PARTITIONS_MAX)?;
+    match (there.map(|there| there.partitions.unwrap_or(1)), wanted.partitions) {
+        (Some(has), Some(count)) if has != count => Err(Failure::new(
+            format!("an import cannot change the number of partitions from {has} to {count}"),
+            "correct `partitions`, or raise the number first with `quorate queue update --partitions`",
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// Subscriptions that stay although the file lists others for their queue: each keeps messages stored.
 pub(super) fn unlisted(there: &Document, wanted: &Document) -> Vec<String> {
     let mut found = Vec::new();
@@ -138,18 +181,11 @@ impl Plan {
     ) -> Result<(), Failure> {
         let old = there.and_then(|there| there.quotas.clone()).unwrap_or_default();
         let new = wanted.quotas.as_ref().unwrap_or(&old);
-        if wanted
-            .partitions
-            .is_some_and(|count| count != 1 || there.is_some_and(|it| it.partitions.is_none()))
-        {
-            let what = format!(
-                "namespace {name}: partitions must be 1, and can only be set when a namespace is created"
-            );
-            return Err(Failure::new(what, "correct or remove `partitions`"));
-        }
+        check_namespace(name)?;
+        check_spread(there, wanted).map_err(|failure| failure.about(&format!("namespace {name}")))?;
         let action = |quotas| match there {
             Some(_) => Action::UpdateNamespace(quotas),
-            None => Action::CreateNamespace(quotas, wanted.partitions),
+            None => Action::CreateNamespace(quotas, wanted.partitions.is_some() && !wanted.starts_in_shard_0),
         };
         let keys = |of: &super::document::Quotas| (of.keys, of.idempotency_keys);
         let between =
@@ -160,8 +196,16 @@ impl Plan {
         if keys(&old) != keys(new) {
             self.add(&[name], Action::SetKeyQuotas(new.keys, new.idempotency_keys), changes(&between, new));
         }
+        // The number is a minimum, because creating a queue adds partitions too.
+        let (has, shards) =
+            (there.and_then(|there| there.partitions).unwrap_or(1), wanted.shards.unwrap_or(0));
+        if let Some(partitions) = wanted.partitions.filter(|count| *count > has) {
+            let changes = vec![format!("- partitions: {has}"), format!("+ partitions: {partitions}")];
+            self.add(&[name], Action::AddPartitions(Spread { partitions, shards }), changes);
+        }
         for (queue, wanted) in &wanted.queues {
-            let planned = self.queue([name, queue], there.and_then(|there| there.queues.get(queue)), wanted);
+            let there = there.and_then(|there| there.queues.get(queue));
+            let planned = self.queue([name, queue], there, wanted, shards);
             planned.map_err(|failure| failure.about(&format!("queue {name}/{queue}")))?;
         }
         self.topology(name, &there.cloned().unwrap_or_default(), wanted)
@@ -225,7 +269,14 @@ impl Plan {
         Ok(())
     }
 
-    fn queue(&mut self, path: [&str; 2], there: Option<&Queue>, wanted: &Queue) -> Result<(), Failure> {
+    fn queue(
+        &mut self,
+        path: [&str; 2],
+        there: Option<&Queue>,
+        wanted: &Queue,
+        shards: u32,
+    ) -> Result<(), Failure> {
+        check_count(there, wanted)?;
         let new = Queue::of(wanted.settings())?;
         let subscriptions = if let Some(there) = there {
             self.options(path, there, wanted)?;
@@ -238,14 +289,21 @@ impl Plan {
             let first = wanted.subscriptions.get(DEFAULT).cloned().unwrap_or_default().settings()?;
             let default_subscription = SubscriptionSettings { forward: Forward::default(), ..first };
             let first = Subscription::of(default_subscription.clone())?;
-            let options = wanted.options.clone().unwrap_or_default();
+            let partitions = wanted.partitions.filter(|count| *count > 1);
+            let options = wanted.options.clone().filter(|_| partitions.is_none()).unwrap_or_default();
             let changes = [
-                changes(&Queue::default(), &new),
+                changes(&Queue::default(), &Queue { partitions, ..new.clone() }),
                 changes(&Options::default(), &options),
                 changes(&Subscription::default(), &first),
             ];
             let queue = NewQueue { settings: new.settings(), default_subscription };
-            self.add(&path, Action::CreateQueue(Box::new((queue, options.into()))), changes.concat());
+            if let Some(partitions) = partitions {
+                let create = Action::CreatePartitionedQueue(Box::new(queue), Spread { partitions, shards });
+                self.add(&path, create, changes.concat());
+                self.options(path, &Queue::default(), wanted)?;
+            } else {
+                self.add(&path, Action::CreateQueue(Box::new((queue, options.into()))), changes.concat());
+            }
             [(DEFAULT.to_owned(), first)].into()
         };
         let mut has_spare = there.is_none() && !wanted.subscriptions.contains_key(DEFAULT);

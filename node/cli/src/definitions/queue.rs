@@ -11,6 +11,7 @@ use crate::Failure;
 
 section! {
     Queue {
+        partitions: Option<u32>,
         ttl: Option<Span>,
         priorities: bool,
         max_length: u64,
@@ -35,10 +36,11 @@ section! {
 }
 
 impl Queue {
-    /// Without options, subscriptions, and without defaults, so that two which mean the same are equal.
+    /// Without partitions, options, subscriptions and defaults, so that two which mean the same are equal.
     pub(super) fn of(settings: QueueSettings) -> Result<Self, Failure> {
         let retain = settings.retain;
         Ok(Self {
+            partitions: None,
             ttl: settings.ttl.map(Span),
             priorities: settings.priorities,
             max_length: settings.max_length.unwrap_or(0),

@@ -6,9 +6,11 @@ use quorate_machine::limits::{PAGE_MAX, PUBLISH_MESSAGES_MAX};
 use quorate_machine::message::Message;
 use quorate_machine::read::{self, ReadError, Stored};
 use quorate_machine::store::Read;
+use quorate_terms::partitions::split;
 use serde_json::{Map, Value};
 
 use crate::output::{print_json, warn};
+use crate::partition::labelled;
 use crate::units::{many, rfc3339};
 use crate::{Failure, json};
 
@@ -49,7 +51,7 @@ pub(super) fn messages(
     while let Some(from) = next.filter(|_| in_a_row < UNREADABLE_MAX) {
         match page(from, PAGE_MAX).or_else(|_| page(from, 1)) {
             Ok((found, after)) => {
-                found.into_iter().try_for_each(print)?;
+                found.into_iter().try_for_each(|stored| print(split(namespace).1, stored))?;
                 (next, in_a_row) = (after, 0);
             }
             Err(ReadError::Store(why)) => {
@@ -66,13 +68,16 @@ pub(super) fn messages(
     ))
 }
 
-fn print(Stored { position, published_at_ms, message, .. }: Stored) -> Result<(), Failure> {
+fn print(
+    partition: Option<u32>,
+    Stored { position, published_at_ms, message, .. }: Stored,
+) -> Result<(), Failure> {
     let decoded = <Message as prost::Message>::decode(message);
     let Message { id, key, subject, headers, body, priority, .. } =
         decoded.map_err(|why| Failure::new(format!("message {position}: {why}"), ""))?;
     let headers = headers.into_iter().map(|header| (header.name, header.value)).collect();
     let meta = Meta { id, key, subject, headers, priority: priority as u8, ..Meta::default() };
-    print_json(&Value::Object(json::message(position, published_at_ms, &meta, &body)))
+    print_json(&labelled(partition, Value::Object(json::message(position, published_at_ms, &meta, &body))))
 }
 
 pub(super) fn kv(rows: &impl Read, namespace: &str) -> Result<(), Failure> {

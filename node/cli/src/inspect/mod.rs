@@ -5,11 +5,13 @@ mod overview;
 
 use std::path::PathBuf;
 
+use quorate_machine::read;
 use quorate_node::offline::Stopped;
 use quorate_storage::{DataDir, shard_dirs};
+use quorate_terms::partitions::bind;
 
 use crate::output::{Format, warn};
-use crate::{Failure, stopped};
+use crate::{Failure, partition, stopped};
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -40,12 +42,17 @@ pub(super) struct Args {
     /// Namespace of the queue or key-value store.
     #[arg(long, value_name = "NAME", default_value = "default")]
     namespace: String,
+    /// Partition of the queue or key-value store; `quorate shard list` shows its shard. Required for a
+    /// partitioned queue [default: 0].
+    #[arg(long, value_name = "K", value_parser = partition::number())]
+    partition: Option<u32>,
     /// Output format.
     #[arg(short, long, value_enum, value_name = "FORMAT", default_value_t = Format::Table)]
     output: Format,
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
+    partition::check_namespace(&args.namespace)?;
     let node = stopped::open(&args.dir, args.shard).await?;
     if let Some(what) = DataDir::damage(&shard_dirs::path(&args.dir, args.shard)) {
         warn(&format!("the node detected corruption: {what}"));
@@ -57,9 +64,19 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 }
 
 fn show(node: &Stopped, args: &Args) -> Result<(), Failure> {
+    let namespace =
+        args.partition.map_or_else(|| args.namespace.clone(), |number| bind(&args.namespace, number));
     match &args.queue {
-        Some(queue) => contents::messages(&node.state.read(), &args.namespace, queue, args.sub.as_deref()),
-        None if args.kv => contents::kv(&node.state.read(), &args.namespace),
+        Some(queue) => {
+            let rows = node.state.read();
+            let count = read::partitions(&rows, &namespace, queue)?;
+            if count > 0 && args.partition.is_none() {
+                let action = format!("give --partition, from 0 to {}", count - 1);
+                return Err(Failure::new(format!("queue {queue:?} has {count} partitions"), action));
+            }
+            contents::messages(&rows, &namespace, queue, args.sub.as_deref())
+        }
+        None if args.kv => contents::kv(&node.state.read(), &namespace),
         None => overview::print(node, args.output),
     }
 }

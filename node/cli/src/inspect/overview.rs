@@ -4,10 +4,12 @@ use quorate_machine::read::{self, ReadError, Stat};
 use quorate_machine::store::Read;
 use quorate_node::offline::Stopped;
 use quorate_raft::hex;
+use quorate_terms::partitions::{bind, split};
 use serde_json::json;
 
 use crate::Failure;
 use crate::output::{Format, print_json, print_line, print_table};
+use crate::partition::{labelled, namespace_text};
 use crate::table::table;
 use crate::units::{bytes_for_people, rfc3339};
 
@@ -18,7 +20,18 @@ pub(super) fn print(node: &Stopped, output: Format) -> Result<(), Failure> {
     let committed = node.log.committed().max(node.state.flushed()).map_or(0, |id| id.index);
     let time = rfc3339(read::now_ms(&rows).map_err(ReadError::from)?);
     if output == Format::Json {
-        let one = |([namespace, queue, name], stat): ([String; 3], Stat)| json!({ "namespace": namespace, "queue": queue, "name": name, "length": stat.length, "parked": stat.parked, "bytes": stat.bytes });
+        let one = |([namespace, queue, name], stat): ([String; 3], Stat)| {
+            let (namespace, partition) = split(&namespace);
+            let object = json!({
+                "namespace": namespace,
+                "queue": queue,
+                "name": name,
+                "length": stat.length,
+                "parked": stat.parked,
+                "bytes": stat.bytes,
+            });
+            labelled(partition, object)
+        };
         return print_json(&json!({
             "name": name,
             "id": id,
@@ -37,9 +50,9 @@ pub(super) fn print(node: &Stopped, output: Format) -> Result<(), Failure> {
         last.index, last.term
     ))?;
     let mut out = table(&["NAMESPACE", "QUEUE", "SUBSCRIPTION", "LENGTH", "PARKED", "SIZE"]);
-    for (names, stat) in subscriptions(&rows)? {
+    for ([namespace, queue, name], stat) in subscriptions(&rows)? {
         let figures = [stat.length.to_string(), stat.parked.to_string(), bytes_for_people(stat.bytes)];
-        out.add_row(names.into_iter().chain(figures));
+        out.add_row([namespace_text(&namespace), queue, name].into_iter().chain(figures));
     }
     print_table(&out)
 }
@@ -49,6 +62,10 @@ fn subscriptions(rows: &impl Read) -> Result<Vec<([String; 3], Stat)>, ReadError
     let mut found = Vec::new();
     for namespace in names(|after| read::namespaces(rows, after, 0), |one| one.name)? {
         for queue in names(|after| read::queues(rows, &namespace, after, 0), |one| one.name)? {
+            let namespace = match read::partitions(rows, &namespace, &queue)? {
+                0 => namespace.clone(),
+                _ => bind(&namespace, split(&namespace).1.unwrap_or(0)),
+            };
             let subs = read::subs(rows, &namespace, &queue)?.into_iter();
             found.extend(subs.map(|sub| ([namespace.clone(), queue.clone(), sub.name], sub.stat)));
         }

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use super::Failure;
 use super::options::Options;
 use super::output::warn;
+use super::partition::{self, OfQueue};
 use super::stop::Stop;
 use super::terminal::is_plain;
 use super::units::{duration, header, lifetime, time};
@@ -83,6 +84,9 @@ pub(super) struct Args {
     /// Priority, from 0 to 127 (highest). Requires a queue with priorities enabled.
     #[arg(long, value_name = "0-127", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=127))]
     priority: u8,
+    /// Store the messages in this partition, counted from 0 [default: chosen by the key, or else the id].
+    #[arg(long, value_name = "K", value_parser = partition::number())]
+    partition: Option<u32>,
     /// Maximum number of unconfirmed messages in flight.
     #[arg(long, value_name = "N", default_value_t = 1024)]
     window: u32,
@@ -98,8 +102,10 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         input.expect_json();
     }
     let mut stop = Stop::listen()?;
-    let queue = args.options.client()?.raw_queue(&args.queue);
-    let producer = queue.producer().window(args.window).end_with_refusal(true).open().await?;
+    let part = OfQueue { partition: args.partition }.bind(&args.options.client()?, &args.queue).await?;
+    let queue = part.client.raw_queue(&args.queue);
+    // Stopping at a refusal sends everything through one partition, which hides the positions in the others.
+    let producer = queue.producer().window(args.window).end_with_refusal(!is_one).open().await?;
     let started = Instant::now();
     let bar = progress(!is_one);
     let mut run = Run { args: &args, pending: VecDeque::new(), report: Report::of(is_one), bar };
@@ -163,12 +169,20 @@ impl Run<'_> {
             };
             let Some(line) = line else { return Ok(()) };
             let number = line.number;
-            let message = self.message(line)?;
+            let mut message = self.message(line)?;
+            if let Some(partition) = self.args.partition {
+                message = message.partition(partition);
+            }
             tokio::select! {
                 biased;
                 () = stop.asked() => return Err(Failure::new("interrupted", "")),
                 sent = producer.send(message) => match sent {
-                    Ok(pending) => self.pending.push_back((number, pending)),
+                    Ok(pending) => {
+                        // Lines enter at partition 0, and the number of partitions may rise meanwhile.
+                        let chosen = pending.partition().filter(|it| *it == 0 || self.report.whole);
+                        self.report.sent_to(producer.partitions(), self.args.partition.or(chosen));
+                        self.pending.push_back((number, pending));
+                    }
                     Err(error) => {
                         self.report.not_sent(number, error);
                         return Ok(());

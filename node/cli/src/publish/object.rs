@@ -11,7 +11,8 @@ use crate::json::{bytes, read_headers};
 use crate::units::{duration, lifetime, time};
 
 /// What verbs print of a message that is said of its place in a queue, and means nothing for a new one.
-const OF_ITS_PLACE: [&str; 10] = [
+const OF_ITS_PLACE: [&str; 11] = [
+    "partition",
     "position",
     "published_at",
     "attempt",

@@ -5,15 +5,29 @@ use serde_json::json;
 
 use crate::Failure;
 use crate::output::{Format, print_json, print_line};
+use crate::partition::{labelled, suffix};
+
+/// Where the messages went.
+#[derive(Clone, Copy, Default, PartialEq)]
+enum Target {
+    #[default]
+    Unpartitioned,
+    Partition(u32),
+    /// Several partitions, or unknown ones.
+    Spread,
+}
 
 /// Counts receipts and remembers the first failure.
 #[derive(Default)]
 pub(super) struct Report {
     /// The input is one message, which has no lines.
-    whole: bool,
+    pub(super) whole: bool,
     /// Messages with a receipt.
     pub(super) published: u64,
     duplicates: u64,
+    target: Target,
+    /// A message was passed on to another partition, so its position is unknown.
+    has_relayed: bool,
     first_position: u64,
     last_position: u64,
     /// Every line up to this one has its receipt.
@@ -31,7 +45,18 @@ impl Report {
         Self { whole, ..Self::default() }
     }
 
+    /// Notes a message for a queue with so many partitions.
+    pub(super) fn sent_to(&mut self, partitions: u32, partition: Option<u32>) {
+        self.target = match (self.target, partition) {
+            _ if partitions == 0 => Target::Unpartitioned,
+            (Target::Unpartitioned, Some(number)) => Target::Partition(number),
+            (Target::Partition(before), Some(number)) if before == number => self.target,
+            _ => Target::Spread,
+        };
+    }
+
     pub(super) fn stored(&mut self, line: u64, receipt: Receipt) {
+        self.has_relayed |= receipt.position == 0;
         self.published += 1;
         self.duplicates += u64::from(receipt.duplicate);
         self.first_position = match self.first_position {
@@ -61,32 +86,7 @@ impl Report {
 
     /// Says what was stored, and ends as the run did.
     pub(super) fn end(self, ended: Result<(), Failure>, format: Format) -> Result<(), Failure> {
-        match format {
-            Format::Json => print_json(&json!({
-                "published": self.published,
-                "duplicates": self.duplicates,
-                "first_position": self.first_position,
-                "last_position": self.last_position,
-                "seconds": (self.seconds * 1000.0).round() / 1000.0,
-            }))?,
-            Format::Table => match self.published {
-                0 => {}
-                1 if self.duplicates == 1 => {
-                    print_line(&format!("duplicate: already stored at position {}", self.first_position))?;
-                }
-                1 => print_line(&format!("stored at position {}", self.first_position))?,
-                n => {
-                    let known = match self.duplicates {
-                        0 => String::new(),
-                        known => format!(", {known} of them already stored earlier"),
-                    };
-                    print_line(&format!(
-                        "{n} messages stored at positions {} to {}{known}",
-                        self.first_position, self.last_position
-                    ))?;
-                }
-            },
-        }
+        self.print(format)?;
         if self.whole {
             // There is nothing to tell apart.
             return self.failed.map_or(ended, |(_, error)| Err(error.into()));
@@ -99,6 +99,40 @@ impl Report {
                 let failure = Failure::from(error);
                 let what = format!("line {line}: {}; {progress}", failure.what);
                 Err(Failure { what, ..failure })
+            }
+        }
+    }
+
+    fn print(&self, format: Format) -> Result<(), Failure> {
+        let partition = match self.target {
+            Target::Partition(number) if !self.has_relayed => Some(number),
+            _ => None,
+        };
+        let has_positions = self.target != Target::Spread && !self.has_relayed;
+        let (first, last) = if has_positions { (self.first_position, self.last_position) } else { (0, 0) };
+        if format == Format::Json {
+            let object = json!({
+                "published": self.published,
+                "duplicates": self.duplicates,
+                "first_position": first,
+                "last_position": last,
+                "seconds": (self.seconds * 1000.0).round() / 1000.0,
+            });
+            return print_json(&labelled(partition, object));
+        }
+        let positions = match self.published {
+            _ if !has_positions => String::new(),
+            1 => format!(" at position {first}"),
+            _ => format!(" at positions {first} to {last}"),
+        };
+        let place = positions + &suffix(partition);
+        match (self.published, self.duplicates) {
+            (0, _) => Ok(()),
+            (1, 0) => print_line(&format!("stored{place}")),
+            (1, _) => print_line(&format!("duplicate: already stored{place}")),
+            (n, 0) => print_line(&format!("{n} messages stored{place}")),
+            (n, known) => {
+                print_line(&format!("{n} messages stored{place}, {known} of them already stored earlier"))
             }
         }
     }

@@ -1,10 +1,38 @@
 //! Shows warnings about a queue's forward rules, routes and pending copies.
 
-use quorate_client::Queues;
+use quorate_client::{Client, Error};
+use tokio::time::timeout;
 
 use crate::output::warn;
+use crate::partition::{LOOKUP_MAX, Part, ask_each, count_of, list_text};
 
 /// Prints them on standard error. They are advice, so a failure to get them is no error.
-pub(crate) async fn warn_about(queues: &Queues, name: &str) {
-    queues.check(name).await.unwrap_or_default().warnings.iter().for_each(|warning| warn(warning));
+pub(crate) async fn warn_about(client: &Client, name: &str) {
+    warnings(client, name).await.unwrap_or_default().iter().for_each(|warning| warn(warning));
+}
+
+/// The counts in a warning are those of one partition, so it names the partitions that have it.
+pub(super) async fn warnings(client: &Client, name: &str) -> Result<Vec<String>, Error> {
+    let partitions = count_of(client, name).await?;
+    if partitions == 0 {
+        return Ok(client.queues().check(name).await?.warnings);
+    }
+    let parts = Part::all(client, partitions);
+    let ask = async |client: &Client| match timeout(LOOKUP_MAX, client.queues().check(name)).await {
+        Ok(Ok(check)) => Ok(check.warnings),
+        _ => Ok(vec!["no answer; `quorate shard list` shows the state of the shards".to_owned()]),
+    };
+    let mut found: Vec<(String, Vec<u32>)> = Vec::new();
+    for (number, warnings) in (0..).zip(ask_each(&parts, ask).await) {
+        for warning in warnings.unwrap_or_default() {
+            match found.iter_mut().find(|(known, _)| *known == warning) {
+                Some((_, numbers)) => numbers.push(number),
+                None => found.push((warning, vec![number])),
+            }
+        }
+    }
+    let line = |(warning, numbers): (String, Vec<u32>)| {
+        format!("{}{}: {warning}", if numbers.len() > 1 { "each of " } else { "" }, list_text(&numbers))
+    };
+    Ok(found.into_iter().map(line).collect())
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_client::{NewQueue, QueueInfo, QueueSettings, Reason, Retain};
+use quorate_client::{CreatedQueue, NewQueue, QueueInfo, QueueSettings, Reason, Retain};
 
 use super::retain::{self, Rule, rule};
 use super::to_json;
@@ -10,6 +10,7 @@ use crate::Failure;
 use crate::differs;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line};
+use crate::partition;
 use crate::sub::settings::{self, FullArg, OrderArg, SubFlags};
 use crate::units::{duration, size};
 
@@ -21,8 +22,8 @@ Examples:
   Keep order per key; after five failures, park the message and its key:
     quorate queue create payments --order key --max-attempts 5 \\
       --on-exhausted park-key
-  Deliver in strict order, with a longer lease and backoff:
-    quorate queue create ledger --order total --lease 1m --backoff 1s..10m
+  Divide a queue by key; without --shards 1, each partition gets a shard:
+    quorate queue create clicks --order key --partitions 9 --shards 1
   Keep a one-week log of these subjects; older messages go even if unread:
     quorate queue create journal --retain for:7d --route 'orders.>'
 ")]
@@ -60,6 +61,15 @@ pub(crate) struct Args {
     /// Delivery order of the default subscription.
     #[arg(long, value_enum, default_value_t = OrderArg::None)]
     order: OrderArg,
+    /// Divide the queue into this many partitions, up to 1024, which can be on different nodes. A message's
+    /// key chooses its partition, or else its id. Limits and ids apply to each partition [default: 1,
+    /// but an existing queue may have more].
+    #[arg(long, value_name = "P", value_parser = partition::count())]
+    partitions: Option<u32>,
+    /// Use at most this many shards, 1 to 64, if the namespace needs more partitions. 1 keeps them in the
+    /// namespace's own shard [default: a data shard for each].
+    #[arg(long, value_name = "N", value_parser = partition::shards(), requires = "partitions")]
+    shards: Option<u32>,
     #[command(flatten)]
     queue_options: super::options::OptionFlags,
     #[command(flatten)]
@@ -68,53 +78,100 @@ pub(crate) struct Args {
     options: Options,
 }
 
+impl Args {
+    fn settings(&self) -> Result<QueueSettings, Failure> {
+        Ok(QueueSettings {
+            ttl: self.ttl.filter(|ttl| !ttl.is_zero()),
+            priorities: self.priorities,
+            max_length: self.max_length,
+            max_bytes: self.max_bytes,
+            on_full: self.on_full.map(FullArg::setting),
+            retain: retain::all(&self.retain)?,
+            routes: self.route.clone(),
+            trace_bytes: self.trace,
+        })
+    }
+}
+
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let default_subscription = args.default_subscription.settings(args.order)?;
     args.default_subscription.limits.check(default_subscription.order)?;
-    let settings = QueueSettings {
-        ttl: args.ttl.filter(|ttl| !ttl.is_zero()),
-        priorities: args.priorities,
-        max_length: args.max_length,
-        max_bytes: args.max_bytes,
-        on_full: args.on_full.map(FullArg::setting),
-        retain: retain::all(&args.retain)?,
-        routes: args.route,
-        trace_bytes: args.trace,
-    };
-    let new = NewQueue { settings, default_subscription };
+    let partitions = args.partitions.filter(|count| *count > 1).unwrap_or(0);
+    if partitions > 0 {
+        args.default_subscription.limits.check_partitioned()?;
+        args.queue_options.check_partitioned()?;
+    }
+    let new = NewQueue { settings: args.settings()?, default_subscription };
     let client = args.options.client()?;
-    let (is_declared, queues) =
-        (args.queue_options.declare(&client, &args.name, &new).await?, client.queues());
-    let mut answer = match queues.create(&args.name, new.clone()).await {
+    let is_declared = partitions == 0 && args.queue_options.declare(&client, &args.name, &new).await?;
+    let queues = client.queues();
+    let created = if partitions > 0 {
+        let (NewQueue { settings, default_subscription }, shards) = (new.clone(), args.shards.unwrap_or(0));
+        let create =
+            queues.create_partitioned(&args.name, partitions, shards, default_subscription, settings);
+        partition::adding(&client, create).await
+    } else {
+        queues.create(&args.name, new.clone()).await
+    };
+    let mut answer = match created {
         Err(error) if error.reason() == Some(&Reason::QueueExists) => {
             let failure = Failure::from(error);
-            return Err(match queues.show(&args.name).await {
+            return Err(match queues.details(&args.name).await {
                 Ok(there) => differs::told(
                     failure,
-                    to_json(&meant(new, &there)),
-                    to_json(&QueueInfo { stat: None, ..there }),
+                    to_json(&meant(new, &there.queue), partitions),
+                    to_json(&QueueInfo { stat: None, ..there.queue }, there.partitions),
                 ),
                 Err(_) => failure,
             });
         }
         answer => answer?,
     };
+    if partitions > 0 {
+        args.queue_options.add_to(&client, &args.name).await?;
+    }
     let has_new_limits = args.default_subscription.limits.apply(&client, &args.name, "default").await?;
     if new.default_subscription.forward != quorate_client::Forward::default() {
-        super::check::warn_about(&queues, &args.name).await;
+        super::check::warn_about(&client, &args.name).await;
     }
     answer.created |= is_declared;
+    // Without a number, the cluster accepts an existing queue with any.
+    let has = if answer.created || partitions > 0 {
+        partitions
+    } else {
+        partition::count_of(&client, &args.name).await?
+    };
+    if has > 0 && args.partitions == Some(1) {
+        let what = format!("queue {:?} already exists with {has} partitions", args.name);
+        return Err(Failure::new(what, "omit --partitions, or choose another name"));
+    }
+    report(&answer, has, has_new_limits, args.options.output)
+}
+
+fn report(
+    answer: &CreatedQueue,
+    partitions: u32,
+    has_new_limits: bool,
+    output: Format,
+) -> Result<(), Failure> {
     let queue = &answer.queue;
-    match args.options.output {
+    match output {
         Format::Json => {
-            let mut object = to_json(queue);
+            let mut object = to_json(queue, partitions);
             object["created"] = answer.created.into();
             print_json(&object)
+        }
+        Format::Table if answer.created && partitions > 0 => {
+            print_line(&format!("created {} with {partitions} partitions", queue.name))
         }
         Format::Table if answer.created => print_line(&format!("created {}", queue.name)),
         Format::Table if has_new_limits => {
             print_line(&format!("{} already exists; its limits were updated", queue.name))
         }
+        Format::Table if partitions > 0 => print_line(&format!(
+            "{} already exists with {partitions} partitions, and otherwise the same settings",
+            queue.name
+        )),
         Format::Table => print_line(&format!("{} already exists with the same settings", queue.name)),
     }
 }

@@ -8,7 +8,7 @@ mod update;
 
 use std::io::IsTerminal as _;
 
-use quorate_client::{Client, QueueInfo};
+use quorate_client::{Client, QueueDetails, QueueInfo};
 use serde_json::{Value, json};
 
 use self::options::Extras;
@@ -16,7 +16,8 @@ use super::Failure;
 use super::frame::Frame;
 use super::options::Options;
 use super::output::{Format, print_json, print_line};
-use super::stat;
+use super::partition::{Part, list_text};
+use super::stat::{self, Figures};
 use super::sub::settings;
 use super::table::table;
 use super::terminal::masked;
@@ -96,16 +97,13 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Create(args) => create::run(args).await,
         Cmd::List { watch, options } => {
             let queues = watch.client(&options)?.queues();
-            watch.show(&options, async |frame: &mut Frame| list(&queues.list().await?, frame)).await
+            watch.show(&options, async |frame: &mut Frame| list(&queues.list_details().await?, frame)).await
         }
         Cmd::Show { name, watch, options } => {
             let client = watch.client(&options)?;
-            let queues = client.queues();
-            let draw = async |frame: &mut Frame| {
-                show(queues.show(&name).await?, &Extras::of(&client, &name).await, frame)
-            };
+            let draw = async |frame: &mut Frame| show(&client, &name, frame).await;
             watch.show(&options, draw).await?;
-            check::warn_about(&queues, &name).await;
+            check::warn_about(&client, &name).await;
             Ok(())
         }
         Cmd::Update(args) => update::run(args).await,
@@ -114,29 +112,74 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     }
 }
 
-fn list(queues: &[QueueInfo], frame: &mut Frame) -> Result<(), Failure> {
-    if frame.format == Format::Json {
-        return queues.iter().try_for_each(|queue| frame.json(&to_json(queue)));
-    }
-    let names = ["NAME", "ORDER", "LENGTH", "READY", "LEASED", "PARKED", "OLDEST", "CONSUMERS", "CREATED"];
+fn list(queues: &[QueueDetails], frame: &mut Frame) -> Result<(), Failure> {
+    let mut names =
+        vec!["NAME", "ORDER", "LENGTH", "READY", "LEASED", "PARKED", "OLDEST", "CONSUMERS", "CREATED"];
+    let has_partitions = queues.iter().any(|one| one.partitions > 0);
+    names.extend(has_partitions.then_some("PARTITIONS"));
     let mut out = table(&names).sparing(&["CREATED", "ORDER", "READY"]);
-    for queue in queues {
+    for QueueDetails { queue, partitions, unavailable, .. } in queues {
+        let missing: Vec<u32> = unavailable.iter().map(|(number, _)| *number).collect();
+        if frame.format == Format::Json {
+            let mut object = to_json(queue, *partitions);
+            if !missing.is_empty() {
+                object["unavailable_partitions"] = missing.into();
+            }
+            frame.json(&object)?;
+            continue;
+        }
         let order = queue.default_subscription.as_ref().map_or("-", |sub| settings::order_name(sub.order));
-        let created = rfc3339(queue.created_at_ms);
-        out.add_row(
-            [&[queue.name.clone(), order.to_owned()], &stat::short(queue.stat)[..], &[created]].concat(),
-        );
+        let mut row = vec![queue.name.clone(), order.to_owned()];
+        row.extend(if missing.is_empty() { stat::short(queue.stat) } else { ["?"; 6].map(str::to_owned) });
+        row.push(rfc3339(queue.created_at_ms));
+        row.extend(has_partitions.then(|| match partitions {
+            0 => "-".to_owned(),
+            count if missing.is_empty() => count.to_string(),
+            count => format!("{count}; {} unavailable", list_text(&missing)),
+        }));
+        out.add_row(row);
     }
-    frame.table(&out)
+    if frame.format == Format::Json { Ok(()) } else { frame.table(&out) }
 }
 
-fn show(queue: QueueInfo, extras: &Extras, frame: &mut Frame) -> Result<(), Failure> {
-    let stat = queue.stat.unwrap_or_default();
+async fn show(client: &Client, name: &str, frame: &mut Frame) -> Result<(), Failure> {
+    let QueueDetails { mut queue, partitions, unavailable, .. } = client.queues().details(name).await?;
+    let missing: Vec<u32> = unavailable.iter().map(|(number, _)| *number).collect();
+    let mut figures = None;
+    if partitions > 0 && queue.default_subscription.is_some() {
+        let mut parts = Part::all(client, partitions);
+        parts.retain(|part| part.number.is_none_or(|number| !missing.contains(&number)));
+        let found = figures.insert(Figures::of(parts, name, "").await?);
+        found.is_partial = !missing.is_empty();
+        queue.stat = missing.is_empty().then(|| found.total());
+    }
+    // Partition 0 has the whole definition, and answers while others are down.
+    let extras = Extras::of(&Part::new(client, (partitions > 0).then_some(0)).client, name).await;
     if frame.format == Format::Json {
-        let mut object = to_json(&queue);
-        object["consumers"] = stat.consumers.into();
+        let mut object = to_json(&queue, partitions);
+        if missing.is_empty() {
+            object["consumers"] = queue.stat.unwrap_or_default().consumers.into();
+            figures.iter().for_each(|figures| object["stat"] = figures.to_json());
+        } else {
+            object["unavailable_partitions"] = missing.into();
+        }
         return frame.json(&extras.add_to(object));
     }
+    summary(&queue, missing.is_empty(), frame)?;
+    match figures {
+        Some(figures) => frame.line("").and_then(|()| figures.print(frame, None))?,
+        None if partitions > 0 => frame.line(&many(partitions.into(), "partition"))?,
+        None => {}
+    }
+    if !missing.is_empty() {
+        frame.line(&format!("unavailable: {} of {partitions}", list_text(&missing)))?;
+    }
+    extras.print(frame)
+}
+
+fn summary(queue: &QueueInfo, is_complete: bool, frame: &mut Frame) -> Result<(), Failure> {
+    let stat = queue.stat.unwrap_or_default();
+    let known = |figure: String| if is_complete { figure } else { "?".into() };
     let settings = queue.default_subscription.clone().unwrap_or_default();
     let mut out = table(&[
         "NAME",
@@ -157,25 +200,24 @@ fn show(queue: QueueInfo, extras: &Extras, frame: &mut Frame) -> Result<(), Fail
         settings::lease(&settings),
         settings::backoff(&settings),
         retain::for_people(queue.settings.retain),
-        stat.length.to_string(),
-        bytes_for_people(stat.bytes),
-        stat.consumers.to_string(),
+        known(stat.length.to_string()),
+        known(bytes_for_people(stat.bytes)),
+        known(stat.consumers.to_string()),
         rfc3339(queue.created_at_ms),
         settings.max_attempts.map_or_else(|| "unlimited".into(), |most| most.to_string()),
     ]);
-    frame.table(&out)?;
-    extras.print(frame)
+    frame.table(&out)
 }
 
 impl Destroy {
     /// A client, once the user at a terminal has confirmed the loss of messages. Scripts are not asked.
     async fn confirmed(&self, action: &str) -> Result<Client, Failure> {
         let client = self.options.client()?;
-        let mut pending = match client.queues().check(&self.name).await {
+        let mut pending = match check::warnings(&client, &self.name).await {
             Err(error) if error.reason() == Some(&quorate_client::Reason::UnknownQueue) => {
                 return Err(error.into());
             }
-            checked => checked.unwrap_or_default().warnings,
+            checked => checked.unwrap_or_default(),
         };
         pending.retain(|warning| warning.contains(" has pending copies "));
         for warning in &pending {
@@ -227,7 +269,7 @@ async fn delete(args: Destroy) -> Result<(), Failure> {
     }
 }
 
-fn to_json(queue: &QueueInfo) -> Value {
+fn to_json(queue: &QueueInfo, partitions: u32) -> Value {
     let mut object = match &queue.default_subscription {
         Some(settings) => settings::to_json(settings),
         None => json!({}),
@@ -243,6 +285,9 @@ fn to_json(queue: &QueueInfo) -> Value {
     object["retain"] = retain::to_json(own.retain);
     object["routes"] = own.routes.clone().into();
     object["created_at"] = rfc3339(queue.created_at_ms).into();
+    if partitions > 1 {
+        object["partitions"] = partitions.into();
+    }
     if let Some(stat) = &queue.stat {
         object["stat"] = stat::to_json(stat);
     }

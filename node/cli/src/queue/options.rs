@@ -31,24 +31,57 @@ fn label(text: &str) -> Result<(String, String), &'static str> {
     text.split_once('=').map(|(name, value)| (name.into(), value.into())).ok_or("expected NAME=VALUE")
 }
 
+fn other_options(name: &str) -> Failure {
+    Failure::new(
+        format!("queue {name:?} already exists with different options"),
+        "change them with `quorate import`, or choose another name",
+    )
+}
+
 impl OptionFlags {
-    /// Creates the queue if options are given. Returns whether it is new.
-    pub(super) async fn declare(self, client: &Client, name: &str, new: &NewQueue) -> Result<bool, Failure> {
-        let (topology, mut options) = (client.topology(), QueueOptions::default());
+    /// Refuses what a partitioned queue cannot have, so that it is not created without it.
+    pub(super) fn check_partitioned(&self) -> Result<(), Failure> {
+        if !self.auto_delete && self.expires.is_none() && self.dead_letter_exchange.is_none() {
+            return Ok(());
+        }
+        Err(Failure::usage(
+            "a partitioned queue cannot have --auto-delete, --expires or --dead-letter-exchange",
+            "omit them or --partitions; --forward sends dead letters to another queue",
+        ))
+    }
+
+    fn options(&self) -> QueueOptions {
+        let mut options = QueueOptions::default();
         (options.labels, options.auto_delete, options.expires) =
-            (self.label.into_iter().collect(), self.auto_delete, self.expires);
+            (self.label.iter().cloned().collect(), self.auto_delete, self.expires);
         options.dead_letter =
-            self.dead_letter_exchange.map(|exchange| DeadLetter { exchange, routing_key: None });
+            self.dead_letter_exchange.clone().map(|exchange| DeadLetter { exchange, routing_key: None });
+        options
+    }
+
+    /// Sets the options of a partitioned queue, which is created without them.
+    pub(super) async fn add_to(&self, client: &Client, name: &str) -> Result<(), Failure> {
+        let (topology, options) = (client.topology(), self.options());
+        if options == QueueOptions::default() {
+            return Ok(());
+        }
+        match topology.queue(name).await?.options {
+            there if there == options => Ok(()),
+            there if there == QueueOptions::default() => Ok(topology.replace_options(name, options).await?),
+            _ => Err(other_options(name)),
+        }
+    }
+
+    /// Creates the queue if options are given. Returns whether it is new.
+    pub(super) async fn declare(&self, client: &Client, name: &str, new: &NewQueue) -> Result<bool, Failure> {
+        let (topology, options) = (client.topology(), self.options());
         if options == QueueOptions::default() {
             return Ok(false);
         }
         let is_new = topology.queue(name).await.is_err();
         topology.declare_queue(name, new.clone(), options.clone()).await?;
         if topology.queue(name).await?.options != options {
-            return Err(Failure::new(
-                format!("queue {name:?} already exists with different options"),
-                "change them with `quorate import`, or choose another name",
-            ));
+            return Err(other_options(name));
         }
         crate::exchange::warn_if_missing(&topology, options.dead_letter.as_ref().map(|to| &*to.exchange))
             .await;

@@ -2,16 +2,21 @@
 
 use std::time::Duration;
 
-use quorate_client::QueueInfo;
+use quorate_client::{Client, QueueInfo};
 use serde_json::json;
 
 use super::retain::{self, Rule, rule};
 use crate::Failure;
 use crate::options::Options;
-use crate::output::{Format, print_json, print_line};
+use crate::output::{Format, print_json, print_line, warn};
+use crate::partition;
 use crate::sub::settings::{FullArg, SubFlags};
 use crate::sub::update::update_sub;
 use crate::units::{duration, size};
+
+const REMAPPING: &str = "most keys move to another partition, while their stored messages stay. A key keeps its \
+    order only if you stop the producers and drain the queue first. Ids are not deduplicated against messages \
+    in a former partition, and local KV keys and fencing tokens do not follow their message keys";
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -22,6 +27,8 @@ Examples:
     quorate queue update orders --max-length 1000000 --on-full reject
   Replace the queue's routes:
     quorate queue update orders --route 'orders.*.paid' --route 'bills.>'
+  Raise the number of partitions of a drained queue:
+    quorate queue update shipping --partitions 4 --shards 1 --remap-keys
 ")]
 pub(crate) struct Args {
     /// The queue.
@@ -58,6 +65,16 @@ pub(crate) struct Args {
     /// Size of the message history kept for `quorate trace`, 64KiB to 1GiB; 0: no tracing.
     #[arg(long, value_name = "SIZE", value_parser = size)]
     trace: Option<u64>,
+    /// Raise the number of partitions, up to 1024; requires --remap-keys. It can never be lowered.
+    #[arg(long, value_name = "P", value_parser = partition::count())]
+    partitions: Option<u32>,
+    /// Accept that keys move to other partitions, while their stored messages, ids and local KV keys stay.
+    #[arg(long, requires = "partitions")]
+    remap_keys: bool,
+    /// Use at most this many shards, 1 to 64, if the namespace needs more partitions. 1 keeps them in the
+    /// namespace's own shard [default: a data shard for each].
+    #[arg(long, value_name = "N", value_parser = partition::shards(), requires = "partitions")]
+    shards: Option<u32>,
     #[command(flatten)]
     default_subscription: SubFlags,
     #[command(flatten)]
@@ -66,6 +83,7 @@ pub(crate) struct Args {
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.options.client()?;
+    let remaps = remaps(&client, &args).await?;
     let limits = args.max_length.is_some() || args.max_bytes.is_some() || args.on_full.is_some();
     let routes = args.no_routes || !args.route.is_empty();
     let others = args.ttl.is_some() || args.priorities.is_some() || args.trace.is_some();
@@ -92,9 +110,37 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     if args.default_subscription.is_given() {
         update_sub(&client, &args.name, "default", &args.default_subscription).await?;
     }
-    super::check::warn_about(&client.queues(), &args.name).await;
+    // Last, because the other options may remove what a partitioned queue cannot have.
+    if let Some(partitions) = args.partitions.filter(|count| *count > 1) {
+        let (queues, shards) = (client.queues(), args.shards.unwrap_or(0));
+        partition::adding(&client, queues.repartition(&args.name, partitions, shards, args.remap_keys))
+            .await?;
+    }
+    if remaps {
+        warn(REMAPPING);
+    }
+    super::check::warn_about(&client, &args.name).await;
     match args.options.output {
         Format::Json => print_json(&json!({ "name": args.name, "updated": true })),
         Format::Table => print_line(&format!("updated {}", args.name)),
     }
+}
+
+/// Whether the number of partitions rises. Refuses what is not allowed before anything is changed.
+async fn remaps(client: &Client, args: &Args) -> Result<bool, Failure> {
+    let Some(wanted) = args.partitions else { return Ok(false) };
+    let (name, now) = (&args.name, client.queues().partitions(&args.name).await?.max(1));
+    if wanted < now {
+        return Err(Failure::new(
+            format!("queue {name:?} has {now} partitions, and their number cannot be lowered"),
+            "create another queue, and fill it with `quorate copy`",
+        ));
+    }
+    if wanted > now && !args.remap_keys {
+        return Err(Failure::usage(
+            format!("with {wanted} partitions instead of {now}, {REMAPPING}"),
+            "add --remap-keys to accept that",
+        ));
+    }
+    Ok(wanted > now)
 }

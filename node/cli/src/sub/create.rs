@@ -41,6 +41,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let settings = args.flags.settings(args.order)?;
     args.flags.limits.check(settings.order)?;
     let client = args.options.client()?;
+    if args.flags.limits.limit_deliveries() && crate::partition::count_of(&client, &args.queue).await? > 0 {
+        args.flags.limits.check_partitioned()?;
+    }
     let subs = client.subscriptions(&args.queue);
     let answer = match subs.create(&args.name, &settings, args.from).await {
         Err(error) if error.reason() == Some(&Reason::SubscriptionExists) => {
@@ -56,7 +59,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     };
     let has_new_limits = args.flags.limits.apply(&client, &args.queue, &args.name).await?;
     if answer.settings.forward != quorate_client::Forward::default() {
-        crate::queue::check::warn_about(&client.queues(), &args.queue).await;
+        crate::queue::check::warn_about(&client, &args.queue).await;
     }
     match args.options.output {
         Format::Json => {

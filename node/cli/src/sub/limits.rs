@@ -53,6 +53,22 @@ impl LimitFlags {
         valid.map_err(|error| Failure::usage(error.to_string().replace('_', "-"), "correct the options"))
     }
 
+    /// Whether they limit deliveries across all consumers.
+    pub(crate) fn limit_deliveries(&self) -> bool {
+        self.rate.is_some_and(|(rate, _)| rate > 0) || self.max_concurrency.is_some_and(|most| most > 0)
+    }
+
+    /// Like [`Self::check`], for a partitioned queue.
+    pub(crate) fn check_partitioned(&self) -> Result<(), Failure> {
+        if !self.limit_deliveries() {
+            return Ok(());
+        }
+        Err(Failure::usage(
+            "a partitioned queue cannot have --rate or --max-concurrency: each partition would count alone",
+            "omit them, or use a queue without partitions",
+        ))
+    }
+
     fn changed(&self, mut options: SubscriptionOptions) -> SubscriptionOptions {
         if let Some((rate, period)) = self.rate {
             options = options.rate(rate, period).burst(0);

@@ -14,7 +14,7 @@ use super::Failure;
 use super::frame::Frame;
 use super::options::Options;
 use super::output::{Format, print_json, print_line};
-use super::stat;
+use super::stat::{self, Figures};
 use super::table::table;
 use super::watch::Watch;
 
@@ -110,10 +110,11 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             let client = watch.client(&options)?;
             let look = async |frame: &mut Frame| {
                 let sub = find(&client, &queue, &name).await?;
-                show(&sub, limits::shown(&client, &queue, &sub.name).await?, frame)
+                let figures = Figures::behind(sub.stat, &client, &queue, &sub.name).await?;
+                show(&sub, &figures, limits::shown(&client, &queue, &sub.name).await?, frame)
             };
             watch.show(&options, look).await?;
-            crate::queue::check::warn_about(&client.queues(), &queue).await;
+            crate::queue::check::warn_about(&client, &queue).await;
             Ok(())
         }
         Cmd::Update(args) => update::run(args).await,
@@ -164,8 +165,14 @@ fn list(subs: &[SubscriptionInfo], frame: &mut Frame) -> Result<(), Failure> {
     frame.table(&out)
 }
 
-fn show(sub: &SubscriptionInfo, limits: Map<String, Value>, frame: &mut Frame) -> Result<(), Failure> {
-    let (stat, mut all) = (&sub.stat, to_json(sub));
+fn show(
+    sub: &SubscriptionInfo,
+    figures: &Figures,
+    limits: Map<String, Value>,
+    frame: &mut Frame,
+) -> Result<(), Failure> {
+    let (stat, mut all) = (&figures.total(), to_json(sub));
+    all["stat"] = figures.to_json();
     limits.into_iter().for_each(|(name, value)| all[name] = value);
     if frame.format == Format::Json {
         counts(stat).into_iter().for_each(|(name, count)| all[name] = count.into());
@@ -187,7 +194,7 @@ fn show(sub: &SubscriptionInfo, limits: Map<String, Value>, frame: &mut Frame) -
     }
     frame.table(&out)?;
     frame.line("")?;
-    stat::figures(frame, stat, None)
+    figures.print(frame, None)
 }
 
 /// What became of its messages so far.

@@ -6,6 +6,7 @@ use serde_json::json;
 use crate::Failure;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line};
+use crate::partition::{OfQueue, labelled, suffix};
 use crate::units::start;
 
 #[derive(clap::Args)]
@@ -26,16 +27,25 @@ pub(crate) struct Args {
     #[arg(long, value_name = "earliest|latest|POSITION|TIME|1h", value_parser = start)]
     to: Start,
     #[command(flatten)]
+    part: OfQueue,
+    #[command(flatten)]
     options: Options,
 }
 
-pub(super) async fn run(args: Args) -> Result<(), Failure> {
-    let subs = args.options.client()?.subscriptions(&args.queue);
-    let position = subs.seek(&args.name, args.to).await?;
-    match args.options.output {
-        Format::Json => print_json(&json!({ "queue": args.queue, "name": args.name, "position": position })),
-        Format::Table => {
-            print_line(&format!("{} of {} continues at position {position}", args.name, args.queue))
-        }
+pub(super) async fn run(Args { queue, name, to, part, options }: Args) -> Result<(), Failure> {
+    for part in part.each(&options.client()?, &queue, matches!(to, Start::Position(_))).await? {
+        let position =
+            part.client.subscriptions(&queue).seek(&name, to).await.map_err(|why| part.failed(why))?;
+        match options.output {
+            Format::Json => print_json(&labelled(
+                part.number,
+                json!({ "queue": queue, "name": name, "position": position }),
+            )),
+            Format::Table => print_line(&format!(
+                "{name} of {queue} continues at position {position}{}",
+                suffix(part.number)
+            )),
+        }?;
     }
+    Ok(())
 }

@@ -13,8 +13,8 @@ function exact(status: Schemas['MessageStatus'], response: string, prefix = ''):
   return { ...status, progress, result };
 }
 
-export function status({ queue, sub }: Source, id: string): Query<Status> {
-  const call = scoped(idPath(queue, id), { subscription: unlessDefault(sub) });
+export function status({ queue, sub, partition }: Source, id: string): Query<Status> {
+  const call = scoped(idPath(queue, id), { subscription: unlessDefault(sub), partition });
   return {
     id: urlOf(call),
     async load(signal) {

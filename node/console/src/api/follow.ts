@@ -1,6 +1,6 @@
 import { eventParser } from '../lib/events';
 import { ApiError, asApiError, request } from './client';
-import { queuePath, scoped } from './paths';
+import { local, queuePath } from './paths';
 import type { Message, Problem } from './types';
 
 const RECONNECT_MS = 1500;
@@ -17,7 +17,7 @@ export async function follow(queue: string, listener: Listener, signal: AbortSig
   while (!signal.aborted) {
     try {
       // EventSource cannot send the header that the session needs.
-      const response = await request(scoped(`${queuePath(queue)}/messages`, { follow: true, from }), signal);
+      const response = await request(local(`${queuePath(queue)}/messages`, { follow: true, from }), signal);
       const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
       const parse = eventParser();
       listener.status();

@@ -15,3 +15,10 @@ export const scoped = (path: string, params: Params = {}) => ({
   path,
   params: { ...params, namespace: unlessDefault(route.namespace) },
 });
+
+/** A path in the partition that the screen shows, if any. */
+export const local = (path: string, params: Params = {}) => scoped(path, { ...params, partition: route.partition });
+
+/** A path below a subscription, in the source's partition if it has one. */
+export const below = (source: Source, rest: string, params: Params = {}) =>
+  scoped(`${subPath(source)}/${rest}`, { ...params, partition: source.partition });

@@ -3,7 +3,7 @@ import type { Params } from '../lib/query';
 import { isSharded } from '../lib/shards';
 import { asApiError, send, sendForBytes, urlOf, type Call } from './client';
 import type { OpenApi } from './openapi';
-import { exchangePath, messagePath, queuePath, scoped, subPath } from './paths';
+import { below, exchangePath, local, messagePath, queuePath, scoped } from './paths';
 import type { Cluster, Schemas, Source } from './types';
 
 /** Something to load. Queries with the same id load the same thing. */
@@ -61,46 +61,46 @@ export const cluster = (): Query<Cluster> => ({
   },
 });
 
-export const overview = () => get<'Overview'>(scoped('overview'));
-export const queues = (params: Params) => get<'Queues'>(scoped('queues', params));
-export const queue = (name: string) => get<'Queue'>(scoped(queuePath(name)));
+export const overview = () => get<'Overview'>(scoped('overview', { partial: true }));
+export const queues = (params: Params) => get<'Queues'>(scoped('queues', { ...params, partial: true }));
+export const queue = (name: string) => get<'Queue'>(scoped(queuePath(name), { partial: true }));
 export const queueOptions = (name: string) => get<'QueueOptions'>(scoped(`${queuePath(name)}/options`));
 export const exchanges = (after?: string) => get<'Exchanges'>(scoped('exchanges', { after }));
 export const bindings = (exchange: string) => get<'Bindings'>(scoped(`${exchangePath(exchange)}/bindings`));
-export const explain = (source: Source) => get<'Explanation'>(scoped(`${subPath(source)}/explain`));
+export const explain = (source: Source) => get<'Explanation'>(below(source, 'explain'));
 export const schedules = (after?: string) => get<'Schedules'>(scoped('schedules', { after }));
 export const producers = (after?: string) => get<'Producers'>(scoped('producers', { after }));
-export const entries = (params: Params) => get<'Entries'>(scoped('kv', { ...params, limit: PAGE_ROWS }));
+export const entries = (params: Params) => get<'Entries'>(local('kv', { ...params, limit: PAGE_ROWS }));
 
 export const rates = (source: Source | undefined, span: string) =>
-  get<'RateHistory'>(scoped(source ? `${subPath(source)}/rates` : 'rates', { span }));
+  get<'RateHistory'>(source ? below(source, 'rates', { span }) : scoped('rates', { span }));
 
 export const consumers = (source?: Source, after?: string) =>
-  get<'Consumers'>(source ? scoped(`${subPath(source)}/consumers`) : scoped('consumers', { after }));
+  get<'Consumers'>(source ? below(source, 'consumers') : scoped('consumers', { after }));
 
 export const message = (queue: string, position: string) =>
-  get<'MessageDetail'>(scoped(messagePath(queue, position), { max_body_bytes: BODY_PAGE_BYTES }));
+  get<'MessageDetail'>(local(messagePath(queue, position), { max_body_bytes: BODY_PAGE_BYTES }));
 
 export function body(queue: string, position: number | string): Query<Bytes> {
-  const call = scoped(`${messagePath(queue, position)}/body`);
+  const call = local(`${messagePath(queue, position)}/body`);
   return { id: urlOf(call), load: (signal) => sendForBytes(call, signal) };
 }
 
 export const trace = (queue: string, position: number) =>
-  scan<Schemas['MessageTrace']>(scoped(`${messagePath(queue, position)}/trace`), (all, page) => ({
+  scan<Schemas['MessageTrace']>(local(`${messagePath(queue, position)}/trace`), (all, page) => ({
     events: [...all.events, ...page.events],
     next: page.next,
   }));
 
 export const search = (source: Source, params: Params, count = PAGE_MESSAGES, bodyBytes = PREVIEW_BYTES) =>
   scan<Schemas['FoundMessages']>(
-    scoped(`${subPath(source)}/messages`, { ...params, count, max_body_bytes: bodyBytes }),
+    below(source, 'messages', { ...params, count, max_body_bytes: bodyBytes }),
     (all, page) => ({ messages: [...all.messages, ...page.messages], next: page.next }),
     (all) => all.messages.length >= count,
   );
 
 export const parkedKinds = (source: Source) =>
-  scan<Schemas['ParkedReasons']>(scoped(`${subPath(source)}/parked`, { by_kind: true }), (all, page) => {
+  scan<Schemas['ParkedReasons']>(below(source, 'parked', { by_kind: true }), (all, page) => {
     const reasons = new Map(all.reasons.map((it) => [it.reason, it]));
     for (const it of page.reasons) {
       const known = reasons.get(it.reason);

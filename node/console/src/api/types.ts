@@ -42,4 +42,6 @@ export type Matches = Omit<Schemas['SubscriptionMatches'], 'status'> & { status?
 export interface Source {
   queue: string;
   sub: string;
+  /** Narrows it to one partition of its queue. */
+  partition?: number | null;
 }

@@ -55,6 +55,7 @@
         <strong>{t('unpark.dryRun', { n: messages })}</strong>
         {t(isRedrive ? 'unpark.redriveText' : 'unpark.discardText')}
       </p>
+      {#if typeof source.partition === 'number'}<p>{t('partition.only', { k: String(source.partition) })}</p>{/if}
       {#if !isRedrive && (selection.from_position || isScan(selection))}
         <p class="muted">{t('unpark.keyStays')}</p>
       {/if}

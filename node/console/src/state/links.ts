@@ -5,8 +5,11 @@ import type { Params } from '../lib/query';
 import { link } from './route.svelte';
 
 /** Without a subscription, the screen picks `default`, or else the first. */
-export const queueLink = ({ queue, sub }: { queue: string; sub?: string }, view = '', params: Params = {}) =>
-  link(queuePath(queue) + (view && `/${view}`), { sub: sub && unlessDefault(sub), ...params });
+export const queueLink = (
+  { queue, sub, partition }: Partial<Source> & { queue: string },
+  view = '',
+  params: Params = {},
+) => link(queuePath(queue) + (view && `/${view}`), { sub: sub && unlessDefault(sub), partition, ...params });
 
 export const keyLink = (source: Source, keyed: Keyed) => queueLink(source, 'key', keyOf(keyed));
 

@@ -28,6 +28,9 @@ export const route = {
   get namespace() {
     return current.params.namespace || 'default';
   },
+  get partition() {
+    return current.params.partition ? Number(current.params.partition) : undefined;
+  },
 };
 
 /** A link to another screen in the same namespace. */

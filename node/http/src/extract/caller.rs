@@ -11,21 +11,24 @@ use quorate_node::http::{Connection, read_credentials};
 use quorate_node::service::access::credentials::{Credentials, Secret};
 use quorate_node::service::connections::{ConnectionId, Share};
 use quorate_node::service::{Context, Service, Target};
+use quorate_terms::partitions::split;
 use serde::Serialize;
 
 use crate::json::respond;
+use crate::partitions::Origin;
 use crate::problem::{Problem, Result};
 use crate::route::Node;
 
 pub const SESSION_COOKIE: &str = "quorate_session";
 /// The cookie counts only with this header, which a page of another origin cannot send.
-const CSRF_HEADER: &str = "x-requested-with";
+pub const CSRF_HEADER: &str = "x-requested-with";
 
 /// An authenticated request in its namespace. It is extracted before the body is read.
 pub struct Caller {
     pub node: Node,
     pub context: Context,
     pub credentials: Credentials,
+    pub origin: Origin,
     connection: Option<ConnectionId>,
 }
 
@@ -54,13 +57,18 @@ impl FromRequestParts<Node> for Caller {
         let context = node.service.admit_for(&credentials, target).await?;
         let connection = connection.map(|connection| connection.slot.id());
         parts.extensions.insert(Owner(context.owner().into()));
-        Ok(Self { node: node.clone(), context, credentials, connection })
+        Ok(Self { node: node.clone(), context, credentials, origin: Origin::of(parts), connection })
     }
 }
 
 impl Caller {
     pub fn service(&self) -> &Service {
         &self.node.service
+    }
+
+    /// The partition that the request names.
+    pub fn partition(&self) -> Option<u32> {
+        split(self.context.namespace()).1
     }
 
     /// Counts a waiting request against the connection quotas, while the result is held.

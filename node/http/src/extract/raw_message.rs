@@ -11,8 +11,8 @@ use crate::json::values::{Time, from_base64};
 use crate::problem::{Problem, Result};
 
 const PREFIX: &str = "quorate-";
-const FIELDS: [&str; 8] =
-    ["key", "key-base64", "id", "subject", "delay-ms", "deliver-at", "ttl-ms", "priority"];
+const FIELDS: [&str; 9] =
+    ["key", "key-base64", "id", "subject", "delay-ms", "deliver-at", "ttl-ms", "priority", "partition"];
 
 /// For a raw body. `Quorate-Header-NAME` adds a message header.
 #[cfg(test)]
@@ -44,6 +44,9 @@ pub struct MessageHeaders {
     /// 9 goes first.
     #[param(rename = "Quorate-Priority", nullable = false, maximum = 127)]
     priority: Option<u32>,
+    /// In a partitioned queue. Default: the key decides, or else the id.
+    #[param(rename = "Quorate-Partition", nullable = false, maximum = 1023)]
+    partition: Option<u32>,
 }
 
 pub fn read(headers: &HeaderMap, body: Bytes) -> Result<Message> {
@@ -54,8 +57,7 @@ pub fn read(headers: &HeaderMap, body: Bytes) -> Result<Message> {
         };
         let value = str::from_utf8(value.as_bytes()).map_err(|_| not_utf8(name.as_str()))?;
         let Some(name) = field.strip_prefix("header-") else {
-            let known =
-                "Key, Key-Base64, Id, Subject, Delay-Ms, Deliver-At, Ttl-Ms, Priority and Header-NAME";
+            let known = "Key, Key-Base64, Id, Subject, Delay-Ms, Deliver-At, Ttl-Ms, Priority, Partition and Header-NAME";
             return Err(Problem::field(
                 name.as_str(),
                 format!("unknown header; Quorate- is followed by one of {known}"),
@@ -85,6 +87,7 @@ pub fn read(headers: &HeaderMap, body: Bytes) -> Result<Message> {
         deliver_at_ms: parsed(headers, "Quorate-Deliver-At")?.map_or(0, |Time(ms)| ms),
         ttl_ms: parsed(headers, "Quorate-Ttl-Ms")?.unwrap_or(0),
         priority: parsed(headers, "Quorate-Priority")?.unwrap_or(0),
+        partition: parsed(headers, "Quorate-Partition")?,
     })
 }
 

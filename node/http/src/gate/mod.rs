@@ -42,7 +42,10 @@ pub async fn pass(State(gate): State<Gate>, mut request: Request, next: Next) ->
     };
     let accept = request.headers().get(ACCEPT).filter(|_| request.method() == Method::GET);
     let wants_events = accept.is_some_and(|accept| accept == EVENT_STREAM);
-    let mut response = gate.serve(request, next).await.unwrap_or_else(Problem::into_response);
+    let mut response = match gate.check_access(&request) {
+        Ok(()) => gate.serve(request, next).await.unwrap_or_else(Problem::into_response),
+        Err(problem) => problem.into_response(),
+    };
     if let Some(reason) = response.extensions().get::<Reason>() {
         gate.node.service.meters().refused_call(reason.name());
     }
@@ -60,17 +63,21 @@ pub async fn pass(State(gate): State<Gate>, mut request: Request, next: Next) ->
     }
 }
 
+/// For what a handler asks of a partition, after its own request has passed.
+pub async fn pass_inner(State(gate): State<Gate>, request: Request, next: Next) -> Response {
+    gate.serve(request, next).await.unwrap_or_else(Problem::into_response)
+}
+
 impl Gate {
-    pub fn new(node: Node, operations: BTreeMap<String, BTreeMap<String, Accepts>>) -> Self {
-        Self { node, operations: Arc::new(operations) }
+    pub fn new(node: Node, operations: Arc<BTreeMap<String, BTreeMap<String, Accepts>>>) -> Self {
+        Self { node, operations }
     }
 
     async fn serve(&self, mut request: Request, next: Next) -> Result<Response> {
-        self.check_access(&request)?;
         let path = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str);
         let method = if request.method() == Method::HEAD { "GET" } else { request.method().as_str() };
         let accepts = self.operations.get(path).and_then(|all| all.get(&method.to_ascii_lowercase()));
-        let target = target::of(path, request.uri());
+        let target = target::of(path, request.uri())?;
         let (is_local, shard) = (target == Target::Node, self.node.service.shard_for(&target));
         if let Some(accepts) = accepts {
             accepts.check(&request)?;

@@ -4,6 +4,9 @@ use axum::http::Uri;
 use percent_encoding::percent_decode_str;
 use quorate_node::service::{FIRST, Target};
 use quorate_terms::names::namespace_of_vhost;
+use quorate_terms::partitions::{PARTITIONS_MAX, bind};
+
+use crate::problem::{Problem, Result};
 
 /// Every node serves these itself, so they work without a leader.
 const OF_NODE: [&str; 3] = ["/v1/cluster", "/v1/shards", "/v1/openapi.json"];
@@ -14,12 +17,12 @@ const OF_CATALOGUE: [&str; 6] =
 const OF_SHARD: [&str; 2] = ["/v1/audit", "/v1/cluster/leader"];
 
 /// `route` is the pattern that the path has matched.
-pub fn of(route: &str, uri: &Uri) -> Target {
+pub fn of(route: &str, uri: &Uri) -> Result<Target> {
     let parameter = |wanted: &str| {
         let mut query = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
         query.find(|(name, _)| name == wanted).map(|(_, value)| value.into_owned())
     };
-    if OF_NODE.contains(&route) {
+    Ok(if OF_NODE.contains(&route) {
         Target::Node
     } else if OF_SHARD.contains(&route) {
         // The handler rejects a value that is no number.
@@ -29,7 +32,11 @@ pub fn of(route: &str, uri: &Uri) -> Target {
         Target::Namespace(namespace_of_vhost(&vhost).into())
     } else if OF_CATALOGUE.iter().any(|prefix| route.starts_with(prefix)) {
         Target::Shard(FIRST)
+    } else if let Some(partition) = parameter("partition") {
+        let invalid = || Problem::field("partition", format!("must be a number below {PARTITIONS_MAX}"));
+        let partition = partition.parse().ok().filter(|it| *it < PARTITIONS_MAX).ok_or_else(invalid)?;
+        Target::Namespace(bind(&parameter("namespace").unwrap_or_default(), partition))
     } else {
         Target::Namespace(parameter("namespace").unwrap_or_default())
-    }
+    })
 }

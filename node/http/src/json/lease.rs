@@ -4,7 +4,7 @@ use std::fmt;
 
 use quorate_machine::command;
 use quorate_node::service::settle::Range;
-use quorate_terms::failure;
+use quorate_terms::{failure, partitions};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 #[cfg(test)]
@@ -13,24 +13,36 @@ use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
 use utoipa::{PartialSchema, ToSchema};
 
 use super::message::json_body;
+use crate::partitions::cross_partition;
 use crate::problem::{Problem, Result};
 
-/// Names a lease: `QUEUE/SUBSCRIPTION:POSITION:TOKEN`, as `quorate transact --ack` takes it.
+/// Names a lease: `QUEUE/SUBSCRIPTION[@PARTITION]:POSITION:TOKEN`.
 #[derive(Clone)]
 pub struct Lease {
     pub queue: String,
     pub subscription: String,
+    pub partition: Option<u32>,
     pub position: u64,
     pub token: u64,
 }
 
 impl Lease {
+    /// Positions and tokens repeat between partitions, so a lease must not be settled in another.
+    pub fn check_in(&self, partition: u32) -> Result<()> {
+        if self.partition.unwrap_or(0) == partition {
+            return Ok(());
+        }
+        let problem = cross_partition(format!("the lease {self} is not of partition {partition}"));
+        Err(problem.action("send a request for each partition"))
+    }
+
     fn parse(text: &str) -> Option<Self> {
         let (rest, token) = text.rsplit_once(':')?;
         let (source, position) = rest.rsplit_once(':')?;
         let (queue, subscription) = source.rsplit_once('/').unwrap_or((source, "default"));
+        let (subscription, partition) = partitions::split(subscription);
         let (position, token) = (position.parse().ok()?, token.parse().ok()?);
-        Some(Self { queue: queue.into(), subscription: subscription.into(), position, token })
+        Some(Self { queue: queue.into(), subscription: subscription.into(), partition, position, token })
     }
 }
 
@@ -41,14 +53,17 @@ impl ToSchema for Lease {}
 impl PartialSchema for Lease {
     fn schema() -> RefOr<Schema> {
         let text = ObjectBuilder::new().schema_type(Type::String).pattern(Some("^.+:[0-9]+:[0-9]+$"));
-        let description = "Names a lease, as `QUEUE/SUBSCRIPTION:POSITION:TOKEN`.";
+        let description = "Names a lease, as `QUEUE/SUBSCRIPTION:POSITION:TOKEN`. In a partition, the \
+                           subscription is followed by `@PARTITION`.";
         text.description(Some(description)).examples(["orders/default:1:1"]).into()
     }
 }
 
 impl fmt::Display for Lease {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}:{}:{}", self.queue, self.subscription, self.position, self.token)
+        write!(f, "{}/{}", self.queue, self.subscription)?;
+        self.partition.map_or(Ok(()), |partition| write!(f, "@{partition}"))?;
+        write!(f, ":{}:{}", self.position, self.token)
     }
 }
 

@@ -45,6 +45,9 @@ pub struct NewMessage {
     /// 9 goes first, in a queue with priorities.
     #[cfg_attr(test, schema(maximum = 127))]
     priority: Option<u32>,
+    /// In a partitioned queue. Default: the key decides, or else the id.
+    #[cfg_attr(test, schema(maximum = 1023))]
+    partition: Option<u32>,
 }
 
 fn even_null<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Box<RawValue>>, D::Error> {
@@ -76,6 +79,7 @@ impl NewMessage {
             deliver_at_ms: self.deliver_at.map_or(0, |time| time.0),
             ttl_ms: self.ttl_ms.unwrap_or(0),
             priority: self.priority.unwrap_or(0),
+            partition: self.partition,
         })
     }
 }

@@ -51,9 +51,9 @@ pub struct Progress {
     failures: Vec<Failure>,
 }
 
-pub fn progress(source: (&str, &str), peeked: Peeked) -> Progress {
+pub fn progress(source: (&str, &str), partition: Option<u32>, peeked: Peeked) -> Progress {
     let (queue, subscription) = (source.0.into(), source.1.into());
-    let lease = Lease { queue, subscription, position: peeked.position, token: peeked.token };
+    let lease = Lease { queue, subscription, partition, position: peeked.position, token: peeked.token };
     let failures = peeked.failures.into_iter();
     Progress {
         subscription: source.1.into(),

@@ -193,6 +193,14 @@ with_delivery! {
         /// Keeps this many bytes of events for tracing messages.
         #[serde(skip_serializing_if = "Option::is_none")]
         trace_bytes: Option<u64>,
+        /// Creates it with so many partitions; 1 means none. An update keeps the number.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[cfg_attr(test, schema(maximum = 1024))]
+        pub partitions: Option<u32>,
+        /// If the namespace has to gain partitions for it: how many shards they use at most. Default: 64.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[cfg_attr(test, schema(maximum = 64))]
+        pub shards: Option<u32>,
     }
 }
 
@@ -206,7 +214,7 @@ with_delivery! {
 }
 
 impl QueueSettings {
-    pub fn of(stored: &command::QueueSettings, routes: Vec<String>) -> Self {
+    pub fn of(stored: &command::QueueSettings, routes: Vec<String>, partitions: u32) -> Self {
         let command::Retain { until_done, for_ms, bytes, count, latest_per_key } = stored.retain;
         Self {
             ttl_ms: unless_default(stored.ttl_ms),
@@ -217,6 +225,7 @@ impl QueueSettings {
             retain: Some(Retain { until_done, for_ms, bytes, count, latest_per_key }),
             routes: Some(routes),
             trace_bytes: unless_default(stored.trace_bytes),
+            partitions: unless_default(partitions),
             ..Self::default()
         }
     }

@@ -2,10 +2,11 @@
 
 use quorate_machine::read::Stat;
 use quorate_node::service::rates::Rates;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-/// The backlog and the throughput of one or more subscriptions. Counts are exact.
-#[derive(Clone, Copy, Default, Serialize)]
+/// The backlog and the throughput of one or more subscriptions. Counts are exact. Those of a partitioned
+/// queue are sums over its partitions, which are read at different instants.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Stats {
     /// Messages that are not done: the sum of the next five.
@@ -31,6 +32,9 @@ pub struct Stats {
     pub published_per_second: f64,
     pub acknowledged_per_second: f64,
     pub failed_per_second: f64,
+    /// For a partitioned queue: messages on their way to their partition. They are not in `length` yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub in_transit: Option<u64>,
 }
 
 pub fn rounded(rate: f64) -> f64 {
@@ -55,10 +59,11 @@ impl Stats {
             published_per_second: rounded(rates.published),
             acknowledged_per_second: rounded(rates.acknowledged),
             failed_per_second: rounded(rates.failed),
+            in_transit: None,
         }
     }
 
-    /// The sum with those of another queue.
+    /// The sum with those of another queue or partition.
     pub fn plus(self, other: Self) -> Self {
         Self {
             length: self.length + other.length,
@@ -76,6 +81,7 @@ impl Stats {
             published_per_second: rounded(self.published_per_second + other.published_per_second),
             acknowledged_per_second: rounded(self.acknowledged_per_second + other.acknowledged_per_second),
             failed_per_second: rounded(self.failed_per_second + other.failed_per_second),
+            in_transit: self.in_transit.into_iter().chain(other.in_transit).reduce(|one, other| one + other),
         }
     }
 
@@ -83,6 +89,7 @@ impl Stats {
     pub fn of_queue(subscriptions: impl Iterator<Item = Self>) -> Self {
         subscriptions.fold(Self::default(), |sum, one| Self {
             published: one.published,
+            in_transit: one.in_transit,
             published_per_second: sum.published_per_second.max(one.published_per_second),
             ..sum.plus(one)
         })

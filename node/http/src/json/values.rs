@@ -15,7 +15,7 @@ use serde_json::value::RawValue;
 use crate::problem::{Problem, Result};
 
 /// A time in RFC 3339, such as `2026-12-24T18:00:00.000Z`.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[cfg_attr(test, schema(value_type = String, format = DateTime))]
 pub struct Time(pub u64);

@@ -24,6 +24,7 @@ use crate::json::bounded;
 use crate::json::headers::HEADERS_PARSED_MAX;
 use crate::json::message::json_body;
 use crate::json::values::from_base64;
+use crate::partitions::declared;
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
@@ -71,7 +72,7 @@ async fn publish_events(caller: Caller, Path(queue): Path<String>, body: Message
         "application/cloudevents-batch+json" => {
             let Batched(events) = parse_borrowed(&body.bytes)?;
             if events.is_empty() {
-                caller.service().declared_queue(&caller.context, &queue).await?;
+                declared(&caller, &caller.context, &queue).await?;
                 return caller.large(&Published::Batch { receipts: Vec::new() });
             }
             (events.into_iter().map(structured).collect::<Result<_>>()?, true)

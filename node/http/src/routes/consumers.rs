@@ -1,26 +1,33 @@
 //! Lists consumer and producer sessions.
 
+use axum::http::Method;
 use axum::response::Response;
-use quorate_machine::read::{ConsumerInfo, ProducerInfo, QueueSummary};
-use quorate_node::service::error::QueryError;
-use serde::Serialize;
+use futures::StreamExt as _;
+use quorate_machine::read::{ConsumerInfo, ProducerInfo};
+use quorate_node::service::reason::Reason;
+use serde::{Deserialize, Serialize};
 
 use super::subscriptions::Source;
 use crate::extract::{After, Caller, Path, Query};
 use crate::json::values::Time;
+use crate::partitions::summaries::{self, Selection, Summary};
+use crate::partitions::{Outcome, Partial, escape};
 use crate::problem::Result;
 use crate::route::{Route, routes};
 
 pub const ROUTES: &[Route] = routes![list_consumers, subscription_consumers, list_producers];
 
 /// A page ends with the queue that reaches this many consumers.
-const CONSUMERS_PER_PAGE: u32 = 500;
+const CONSUMERS_PER_PAGE: u64 = 500;
 
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Consumer {
     queue: String,
     subscription: String,
+    /// Set in a partitioned queue, where a consumer has an entry for each partition.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    partition: Option<u32>,
     /// The name that the consumer gave itself.
     name: String,
     /// False while its stream is lost.
@@ -32,7 +39,7 @@ struct Consumer {
     credit: u32,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Consumers {
     consumers: Vec<Consumer>,
@@ -41,18 +48,28 @@ struct Consumers {
     next: Option<String>,
 }
 
-async fn of(caller: &Caller, queue: &str, subscription: &str) -> Result<Vec<Consumer>, QueryError> {
+async fn of(caller: &Caller, queue: &str, subscription: &str) -> Result<Vec<Consumer>> {
     let shown = |one: ConsumerInfo| Consumer {
         queue: queue.into(),
         subscription: subscription.into(),
+        partition: caller.partition(),
         name: one.label,
         connected: !one.is_away,
         leased: one.outstanding,
         leased_bytes: one.outstanding_bytes,
         credit: one.credit,
     };
-    let (found, _) = caller.service().consumers(&caller.context, queue, subscription).await?;
-    Ok(found.into_iter().map(shown).collect())
+    let partitions =
+        match Outcome::of(caller.service().consumers(&caller.context, queue, subscription).await)? {
+            Outcome::Done((found, _)) => return Ok(found.into_iter().map(shown).collect()),
+            Outcome::Partitioned(partitions) => partitions,
+        };
+    let path = format!("/v1/queues/{}/subscriptions/{}/consumers", escape(queue), escape(subscription));
+    let (mut answers, mut all) = (caller.ask(Method::GET, path).each::<Consumers>(0..partitions), Vec::new());
+    while let Some((_, answer)) = answers.next().await {
+        all.extend(answer?.consumers);
+    }
+    Ok(all)
 }
 
 /// List a namespace's consumers
@@ -60,19 +77,27 @@ async fn of(caller: &Caller, queue: &str, subscription: &str) -> Result<Vec<Cons
     responses((status = OK, description = "By queue.", body = Consumers))))]
 async fn list_consumers(caller: Caller, Query(After { after }): Query<After>) -> Result<Response> {
     let (mut sources, mut count, mut next) = (Vec::new(), 0, None);
-    let add = |QueueSummary { name, subs }| {
-        for sub in subs.into_iter().filter(|sub| sub.stat.consumers > 0) {
-            count += sub.stat.consumers;
+    let mut add = |Summary { name, subs, .. }| {
+        for sub in subs.into_iter().filter(|sub| sub.stats.consumers > 0) {
+            count += sub.stats.consumers;
             sources.push((name.clone(), sub.name));
         }
         next = (count >= CONSUMERS_PER_PAGE).then_some(name);
         next.is_none()
     };
-    caller.service().summaries(&caller.context, &after.unwrap_or_default(), add).await?;
+    summaries::walk(
+        (&caller, &caller.context),
+        Selection::after(after.unwrap_or_default()),
+        Partial::NO,
+        &mut add,
+    )
+    .await?;
     let mut consumers = Vec::new();
     for found in futures::future::join_all(sources.iter().map(|(queue, sub)| of(&caller, queue, sub))).await {
         match found {
-            Err(QueryError::Refused(_)) => {} // deleted meanwhile
+            // It was deleted meanwhile.
+            Err(problem)
+                if matches!(problem.reason(), Reason::UnknownQueue | Reason::UnknownSubscription) => {}
             found => consumers.extend(found?),
         }
     }
@@ -108,6 +133,8 @@ struct Producers {
 }
 
 /// List a namespace's producer sessions
+///
+/// Each partition has its own. Without `partition`, these are the sessions of partition 0.
 #[cfg_attr(test, utoipa::path(get, path = "/v1/producers", tag = "messages", params(After),
     responses((status = OK, description = "Sorted by name.", body = Producers))))]
 async fn list_producers(caller: Caller, Query(After { after }): Query<After>) -> Result<Response> {

@@ -1,16 +1,21 @@
 //! Explains why a subscription is not delivering messages.
 
 use axum::response::Response;
+use futures::StreamExt as _;
 use quorate_machine::read::Obstacle as Found;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::subscriptions::Source;
 use crate::extract::{Caller, Path};
 use crate::json::values::{Time, key_out, unless_default};
+use crate::partitions::{Outcome, Partial};
 use crate::problem::Result;
 use crate::route::{Route, routes};
 
 pub const ROUTES: &[Route] = routes![explain];
+
+/// Of all partitions together.
+const OBSTACLES_MAX: usize = 1000;
 
 /// - `paused`: the subscription is paused.
 /// - `no_consumer`: no consumer is attached.
@@ -30,7 +35,9 @@ pub const ROUTES: &[Route] = routes![explain];
 /// - `leased`: consumers hold `count` messages, among them the one at `position`.
 /// - `rate_limit`: `count` messages wait until `until`. With a limit per `header`, `key` is the tenant.
 /// - `concurrency_limit`: `limit` messages are leased, and `count` wait. The tenant is given likewise.
-#[derive(Clone, Copy, Default, Serialize)]
+/// - `unavailable`: `partition` did not answer.
+/// - `in_transit`: `count` messages wait in `partition` to be relayed to their own.
+#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 enum ObstacleKind {
@@ -53,13 +60,18 @@ enum ObstacleKind {
     Leased,
     RateLimit,
     ConcurrencyLimit,
+    Unavailable,
+    InTransit,
 }
 
-#[derive(Default, Serialize)]
+#[derive(Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Obstacle {
     kind: ObstacleKind,
     count: u64,
+    /// Set if it concerns only one partition of the queue.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    partition: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     position: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -78,7 +90,7 @@ struct Obstacle {
     limit: Option<u32>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Explanation {
     /// The most serious first. None: messages are being delivered.
@@ -145,6 +157,57 @@ fn obstacle(found: Found) -> Obstacle {
 #[cfg_attr(test, utoipa::path(get, path = "/v1/queues/{queue}/subscriptions/{subscription}/explain", tag = "subscriptions",
     responses((status = OK, description = "Up to 100 keys and consumers are examined.", body = Explanation))))]
 async fn explain(caller: Caller, Path((queue, subscription)): Source) -> Result<Response> {
-    let (found, _) = caller.service().explain(&caller.context, &queue, &subscription).await?;
-    caller.large(&Explanation { obstacles: found.into_iter().map(obstacle).collect() })
+    let (service, context) = (caller.service(), &caller.context);
+    let mut obstacles = match Outcome::of(service.explain(context, &queue, &subscription).await)? {
+        Outcome::Done((found, _)) => found.into_iter().map(obstacle).collect(),
+        Outcome::Partitioned(partitions) => Box::pin(of_all_partitions(&caller, partitions)).await?,
+    };
+    if let Some(partition) = caller.partition() {
+        let count = service.in_transit(context, &queue).await?;
+        obstacles.extend((count > 0).then(|| Obstacle {
+            kind: ObstacleKind::InTransit,
+            count,
+            ..Obstacle::default()
+        }));
+        obstacles.iter_mut().for_each(|one| one.partition = Some(partition));
+    }
+    caller.large(&Explanation { obstacles })
+}
+
+async fn of_all_partitions(caller: &Caller, partitions: u32) -> Result<Vec<Obstacle>> {
+    use ObstacleKind as Kind;
+    // With their ranks in their partitions, the most serious first.
+    let mut ranked = Vec::new();
+    // What may hold for the queue as a whole, and in how many partitions it does.
+    let mut common = [(Kind::Paused, 0), (Kind::NoConsumer, 0), (Kind::Empty, 0)];
+    let (mut answers, mut answered) = (caller.again().each::<Explanation>(0..partitions), 0);
+    while let Some((partition, answer)) = answers.next().await {
+        let Some(Explanation { obstacles }) = Partial::YES.accept(answer)? else {
+            ranked.push((
+                0,
+                Obstacle { kind: Kind::Unavailable, partition: Some(partition), ..Obstacle::default() },
+            ));
+            continue;
+        };
+        answered += 1;
+        for (kind, count) in &mut common {
+            *count += u32::from(obstacles.iter().any(|one| one.kind == *kind));
+        }
+        ranked.extend((1..).zip(obstacles).take(OBSTACLES_MAX.div_ceil(partitions as usize).max(4)));
+    }
+    ranked.sort_by_key(|(rank, _)| *rank);
+    let mut all: Vec<_> = ranked.into_iter().map(|(_, one)| one).collect();
+    let is_empty = answered == partitions && all.iter().all(|one| one.kind != Kind::InTransit);
+    for (kind, count) in common {
+        // An idle partition is no obstacle while others have messages.
+        let is_common = count == answered && (kind != Kind::Empty || is_empty);
+        if let Some(first) = all.iter_mut().find(|one| one.kind == kind).filter(|_| is_common) {
+            first.partition = None;
+        }
+        if is_common || kind == Kind::Empty {
+            all.retain(|one| one.kind != kind || one.partition.is_none());
+        }
+    }
+    all.truncate(OBSTACLES_MAX);
+    Ok(all)
 }

@@ -1,14 +1,21 @@
 //! Searches all queues of a namespace for an id, a key or a text.
 
+use std::collections::BTreeMap;
+
 use axum::response::Response;
+use futures::StreamExt as _;
 use quorate_machine::read::Peeked;
 use quorate_node::service::find::Matches;
+use quorate_terms::partitions::bind;
 use serde::{Deserialize, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
 
 use super::status::{self, MessageStatus};
 use crate::extract::{Caller, Query};
 use crate::json::message::Message;
 use crate::json::progress::{Progress, progress};
+use crate::partitions::Outcome;
+use crate::partitions::summaries::partitioned;
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
@@ -40,6 +47,9 @@ struct Match {
 struct SubscriptionMatches {
     queue: String,
     subscription: String,
+    /// Set in a partitioned queue, which has an entry for each partition with matches.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    partition: Option<u32>,
     /// Of the message that has the text as its id, even if the message itself is no longer stored.
     #[serde(skip_serializing_if = "Option::is_none")]
     status: Option<MessageStatus>,
@@ -49,10 +59,11 @@ struct SubscriptionMatches {
     complete: bool,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct AllMatches {
-    subscriptions: Vec<SubscriptionMatches>,
+    #[cfg_attr(test, schema(value_type = Vec<SubscriptionMatches>))]
+    subscriptions: Vec<Box<RawValue>>,
     /// If there are more queues, pass it as `after`.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,
@@ -70,16 +81,43 @@ async fn find_messages(
     if text.is_empty() {
         return Err(Problem::field("text", "must not be empty"));
     }
-    let (found, next) = caller.service().find(&caller.context, &text, &after.unwrap_or_default()).await?;
-    let shown = |Matches { queue, subscription, status, messages, is_complete }| {
+    let (after, service) = (after.unwrap_or_default(), caller.service());
+    let ((found, next), queues) = match Outcome::of(service.find(&caller.context, &text, &after).await)? {
+        Outcome::Done(page) => (page, BTreeMap::new()),
+        Outcome::Partitioned(_) => {
+            let first = service.admit_another(&caller.context, bind(caller.context.namespace(), 0)).await?;
+            let page = service.find(&first, &text, &after).await?;
+            let queues = partitioned(&caller, &after, page.1.as_deref()).await?;
+            (page, queues)
+        }
+    };
+    let shown = |Matches { queue, subscription, status, messages, is_complete }: Matches| {
         let source = (&*queue, &*subscription);
+        let partition = caller.partition().or_else(|| queues.contains_key(&queue).then_some(0));
         let one = |(peeked, message): (Peeked, _)| Match {
             message: Message::new(peeked.position, peeked.published_at_ms, message),
-            progress: progress(source, peeked),
+            progress: progress(source, partition, peeked),
         };
         let messages = messages.into_values().map(one).collect();
-        let status = status.map(|found| status::shown(source, found));
-        SubscriptionMatches { queue, subscription, status, messages, complete: is_complete }
+        let status = status.map(|found| status::shown(source, partition, found));
+        let one =
+            SubscriptionMatches { queue, subscription, partition, status, messages, complete: is_complete };
+        Ok((one.queue.clone(), to_raw_value(&one).map_err(Problem::internal)?))
     };
-    caller.large(&AllMatches { subscriptions: found.into_iter().map(shown).collect(), next })
+    let mut found = found.into_iter().map(shown).collect::<Result<Vec<_>>>()?;
+    // No partition has a queue that partition 0 lacks, so their pages reach at least as far.
+    let mut answers = caller.again().each::<AllMatches>(1..queues.values().copied().max().unwrap_or(0));
+    while let Some((_, answer)) = answers.next().await {
+        for one in answer?.subscriptions {
+            let Named { queue } = serde_json::from_str(one.get()).map_err(Problem::internal)?;
+            found.extend(queues.contains_key(&queue).then_some((queue, one)));
+        }
+    }
+    found.sort_by(|one, other| one.0.cmp(&other.0));
+    caller.large(&AllMatches { subscriptions: found.into_iter().map(|(_, one)| one).collect(), next })
+}
+
+#[derive(Deserialize)]
+struct Named {
+    queue: String,
 }

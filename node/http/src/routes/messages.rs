@@ -180,7 +180,7 @@ async fn search(
     let found = caller.service().search(&caller.context, &search, query.count.unwrap_or(0), cut).await?;
     let shown = |((peeked, message), size): ((Peeked, _), _)| FoundMessage {
         message: excerpt((peeked.position, peeked.published_at_ms), message, size),
-        progress: progress((&search.queue, &search.subscription), peeked),
+        progress: progress((&search.queue, &search.subscription), caller.partition(), peeked),
     };
     let messages = found.messages.into_iter().zip(sizes).map(shown).collect();
     caller.large(&FoundMessages { messages, next: unless_default(found.next) })
@@ -240,10 +240,9 @@ async fn show_message(
         let search = Search { queue: queue.clone(), subscription: sub.name, selector, ..Search::default() };
         let found = caller.service().search(&caller.context, &search, 1, |it| it.body.clear()).await?;
         subscriptions.extend(
-            found
-                .messages
-                .into_iter()
-                .map(|(peeked, _)| progress((&search.queue, &search.subscription), peeked)),
+            found.messages.into_iter().map(|(peeked, _)| {
+                progress((&search.queue, &search.subscription), caller.partition(), peeked)
+            }),
         );
     }
     let mut message = decode(stored.message)?;

@@ -12,6 +12,7 @@ mod namespaces;
 mod options;
 mod overview;
 mod parked;
+mod partitions;
 mod publish;
 mod queues;
 mod read;
@@ -45,6 +46,7 @@ pub const ALL: &[&[Route]] = &[
     options::ROUTES,
     overview::ROUTES,
     parked::ROUTES,
+    partitions::ROUTES,
     publish::ROUTES,
     queues::ROUTES,
     read::ROUTES,

@@ -43,7 +43,10 @@ struct Namespace {
     name: String,
     /// The shard that holds it.
     shard: u32,
-    /// False if that shard did not answer, so that the counts are unknown.
+    /// The shard of each partition. The counts of consumers, producers, keys and bytes are sums over them,
+    /// and the quotas apply to each.
+    partition_shards: Vec<u32>,
+    /// False if a shard did not answer, so that the counts are unknown.
     available: bool,
     /// Grows with every change of the quotas.
     revision: u64,
@@ -66,7 +69,7 @@ struct Namespaces {
     more: bool,
 }
 
-fn shown(Listed { info, shard, is_available }: Listed) -> Namespace {
+fn shown(Listed { info, shard, is_available, partition_shards, .. }: Listed) -> Namespace {
     let command::Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections, .. } =
         info.quotas;
     let [keys, idempotency_keys] = [info.quotas.keys, info.quotas.idempotency_keys].map(unless_default);
@@ -85,6 +88,7 @@ fn shown(Listed { info, shard, is_available }: Listed) -> Namespace {
     Namespace {
         name,
         shard,
+        partition_shards,
         available: is_available,
         revision,
         quotas,

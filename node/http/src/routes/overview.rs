@@ -1,19 +1,22 @@
 //! Statistics across the queues of a namespace: the list, the totals and the history of rates.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use axum::Json;
 use axum::response::Response;
-use quorate_machine::read::{QueueSummary, SubSummary};
+use futures::StreamExt as _;
 use quorate_machine::reply::Refusal;
-use quorate_node::service::rates::{self, CurrentRates};
+use quorate_node::service::rates;
 use serde::{Deserialize, Serialize};
 
 use super::subscriptions::Source;
 use crate::extract::{Caller, Path, Query};
 use crate::json::settings::Order;
 use crate::json::stats::{Stats, rounded};
-use crate::json::values::Time;
+use crate::json::values::{Time, unless_default};
+use crate::partitions::summaries::{self, Selection, Summary};
+use crate::partitions::{Outcome, Partial};
 use crate::problem::Result;
 use crate::route::{Route, routes};
 
@@ -88,6 +91,12 @@ struct QueueRow {
     /// How many of them are paused.
     paused: usize,
     stats: Stats,
+    /// Absent if it is not partitioned.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    partitions: Option<u32>,
+    /// With `partial`: partitions that did not answer, and that the sums leave out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unavailable_partitions: Option<Vec<u32>>,
 }
 
 #[derive(Serialize)]
@@ -98,44 +107,47 @@ struct Queues {
     more: bool,
 }
 
-fn stats_of(rates: &CurrentRates, queue: &str, sub: &SubSummary) -> Stats {
-    Stats::new(&sub.stat, rates.of(queue, &sub.name))
-}
-
-fn row(rates: &CurrentRates, QueueSummary { name, subs }: QueueSummary) -> QueueRow {
+fn row(Summary { name, partitions, unavailable, subs }: Summary) -> QueueRow {
     let main = subs.iter().find(|sub| sub.name == "default").or_else(|| subs.first());
     QueueRow {
-        order: main.and_then(|sub| Order::of(sub.order)).unwrap_or(Order::None),
+        order: main.and_then(|sub| sub.order).unwrap_or(Order::None),
         subscriptions: subs.len(),
         paused: subs.iter().filter(|sub| sub.paused).count(),
-        stats: Stats::of_queue(subs.iter().map(|sub| stats_of(rates, &name, sub))),
+        stats: Stats::of_queue(subs.iter().map(|sub| sub.stats)),
         name,
+        partitions: unless_default(partitions),
+        unavailable_partitions: unless_default(unavailable),
     }
 }
 
 /// List queues with their statistics
-#[cfg_attr(test, utoipa::path(get, path = "/v1/queues", tag = "queues", params(Listing),
+#[cfg_attr(test, utoipa::path(get, path = "/v1/queues", tag = "queues", params(Listing, Partial),
     responses((status = OK, description = "The queues that the user may see.", body = Queues))))]
-async fn list_queues(caller: Caller, Query(query): Query<Listing>) -> Result<Response> {
+async fn list_queues(
+    caller: Caller,
+    Query(query): Query<Listing>,
+    Query(partial): Query<Partial>,
+) -> Result<Response> {
     let limit = query.limit.filter(|limit| *limit > 0).unwrap_or(QUEUES_DEFAULT);
     Refusal::unless_at_most("limit", limit, QUEUES_MAX, "")?;
     let (text, sort) = (query.contains.unwrap_or_default().to_lowercase(), query.sort.unwrap_or_default());
-    let (rates, mut queues) = (caller.service().current_rates(&caller.context), Vec::new());
+    let mut queues = Vec::new();
     // The sort is stable, so equal queues stay in order of name. One more shows that there are more.
     let keep_best = |queues: &mut Vec<QueueRow>| {
         queues.sort_by_key(|queue| Reverse(sort.value(&queue.stats)));
         queues.truncate(limit + 1);
     };
-    let add = |queue: QueueSummary| {
-        if text.is_empty() || queue.name.to_lowercase().contains(&text) {
-            queues.push(row(&rates, queue));
-        }
+    let names = |name: &str| text.is_empty() || name.to_lowercase().contains(&text);
+    let at_once = if sort == Sort::Name { limit + 1 } else { usize::MAX };
+    let wanted = Selection { after: query.after.unwrap_or_default(), names: &names, at_once };
+    let mut add = |queue| {
+        queues.push(row(queue));
         if queues.len() > 2 * limit + 1 {
             keep_best(&mut queues);
         }
         sort != Sort::Name || queues.len() <= limit
     };
-    caller.service().summaries(&caller.context, &query.after.unwrap_or_default(), add).await?;
+    summaries::walk((&caller, &caller.context), wanted, partial, &mut add).await?;
     keep_best(&mut queues);
     let more = queues.len() > limit;
     queues.truncate(limit);
@@ -190,20 +202,27 @@ struct Overview {
     attention: Vec<Attention>,
     /// How many subscriptions need attention in all.
     attention_total: u64,
+    /// With `partial`: partitions that did not answer, and that the sums leave out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(value_type = Option<Vec<u32>>))]
+    unavailable_partitions: Option<BTreeSet<u32>>,
 }
 
 /// Summarize a namespace
-#[cfg_attr(test, utoipa::path(get, path = "/v1/overview", tag = "queues",
+#[cfg_attr(test, utoipa::path(get, path = "/v1/overview", tag = "queues", params(Partial),
     responses((status = OK, description = "Totals, and what needs attention.", body = Overview))))]
-async fn overview(caller: Caller) -> Result<Json<Overview>> {
-    let (rates, mut all) = (caller.service().current_rates(&caller.context), Overview::default());
+async fn overview(caller: Caller, Query(partial): Query<Partial>) -> Result<Json<Overview>> {
+    let mut all = Overview::default();
     let keep_worst = |attention: &mut Vec<Attention>| {
         attention.sort_by_key(|one| (one.trouble, Reverse(one.stats.length)));
         attention.truncate(ATTENTION_MAX);
     };
-    let add = |queue: QueueSummary| {
+    let mut add = |queue: Summary| {
+        for partition in &queue.unavailable {
+            all.unavailable_partitions.get_or_insert_default().insert(*partition);
+        }
         for sub in &queue.subs {
-            let stats = stats_of(&rates, &queue.name, sub);
+            let stats = sub.stats;
             if let Some(trouble) = Trouble::of(sub.paused, &stats) {
                 let (queue, subscription) = (queue.name.clone(), sub.name.clone());
                 all.attention.push(Attention { queue, subscription, trouble, stats });
@@ -213,10 +232,10 @@ async fn overview(caller: Caller) -> Result<Json<Overview>> {
         if all.attention.len() > 4 * ATTENTION_MAX {
             keep_worst(&mut all.attention);
         }
-        (all.queues, all.totals) = (all.queues + 1, all.totals.plus(row(&rates, queue).stats));
+        (all.queues, all.totals) = (all.queues + 1, all.totals.plus(row(queue).stats));
         true
     };
-    caller.service().summaries(&caller.context, "", add).await?;
+    summaries::walk((&caller, &caller.context), Selection::after(String::new()), partial, &mut add).await?;
     keep_worst(&mut all.attention);
     Ok(Json(all))
 }
@@ -239,7 +258,7 @@ struct HistoryQuery {
     span: Option<Span>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct RatePoint {
     /// The end of the interval.
@@ -249,13 +268,13 @@ struct RatePoint {
     failed_per_second: f64,
     length: u64,
     parked: u64,
-    /// The history keeps only the 200 busiest subscriptions of an interval. If there were more, the values
-    /// may be too low.
+    /// The history keeps only the 200 busiest subscriptions of an interval. If there were more, or a
+    /// partition has no point near this time, the values may be too low.
     partial: bool,
 }
 
 /// The leader keeps the history in memory, so it starts again when the leader changes.
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct RateHistory {
     /// Oldest first.
@@ -281,9 +300,9 @@ async fn subscription_rates(
 }
 
 async fn history(caller: &Caller, source: Option<(&str, &str)>, span: Option<Span>) -> Result<Response> {
-    let span = match span {
-        None | Some(Span::Minutes) => rates::Span::Minutes,
-        Some(Span::Hours) => rates::Span::Hours,
+    let (span, step_ms) = match span {
+        None | Some(Span::Minutes) => (rates::Span::Minutes, 2_000),
+        Some(Span::Hours) => (rates::Span::Hours, 60_000),
     };
     let point = |point: rates::Point| RatePoint {
         at: Time(point.time_ms),
@@ -294,6 +313,37 @@ async fn history(caller: &Caller, source: Option<(&str, &str)>, span: Option<Spa
         parked: point.parked,
         partial: point.is_partial,
     };
-    let points = caller.service().rate_history(&caller.context, source, span).await?;
-    caller.large(&RateHistory { points: points.into_iter().map(point).collect() })
+    let found = Outcome::of(caller.service().rate_history(&caller.context, source, span).await)?;
+    let (mut points, partitions): (Vec<_>, _) = match found {
+        Outcome::Done(points) if source.is_some() => (points.into_iter().map(point).collect(), 0),
+        Outcome::Done(points) => {
+            let partitions = summaries::partitioned(caller, "", None).await?.into_values().max();
+            (points.into_iter().map(point).collect(), partitions.unwrap_or(0))
+        }
+        Outcome::Partitioned(partitions) => (caller.again().get::<RateHistory>(0).await?.points, partitions),
+    };
+    let mut answers = caller.again().each::<RateHistory>(1..partitions);
+    while let Some((_, answer)) = answers.next().await {
+        let other = Partial::YES.accept(answer)?.map(|history| history.points).unwrap_or_default();
+        points.iter_mut().for_each(|point| point.add_nearest(&other, step_ms));
+    }
+    caller.large(&RateHistory { points })
+}
+
+impl RatePoint {
+    /// Each shard's leader samples at its own times.
+    fn add_nearest(&mut self, others: &[Self], step_ms: u64) {
+        let distance = |other: &&Self| other.at.0.abs_diff(self.at.0);
+        let around = others.iter().skip(others.partition_point(|other| other.at < self.at).saturating_sub(1));
+        let Some(other) = around.take(2).min_by_key(distance).filter(|it| distance(it) <= 2 * step_ms) else {
+            self.partial = true;
+            return;
+        };
+        self.published_per_second = rounded(self.published_per_second + other.published_per_second);
+        self.acknowledged_per_second = rounded(self.acknowledged_per_second + other.acknowledged_per_second);
+        self.failed_per_second = rounded(self.failed_per_second + other.failed_per_second);
+        self.length += other.length;
+        self.parked += other.parked;
+        self.partial |= other.partial;
+    }
 }

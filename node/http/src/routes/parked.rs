@@ -1,7 +1,10 @@
 //! Groups, redrives and discards parked messages.
 
+use std::time::Duration;
+
 use axum::Json;
 use axum::response::Response;
+use futures::StreamExt as _;
 use quorate_machine::command::{Action, Filter, Selector, Unpark};
 use quorate_node::service::parked::Group;
 use quorate_node::service::search::Search;
@@ -11,6 +14,7 @@ use super::subscriptions::Source;
 use crate::extract::{Caller, JsonBody, Path, Query};
 use crate::json::headers::Headers;
 use crate::json::values::{Time, bytes_in, unless_default};
+use crate::partitions::{Ask, Outcome, changed};
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
@@ -75,40 +79,41 @@ fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(input: D) -> Result<
     T::deserialize(input).map(Some)
 }
 
-/// Selects the parked messages that match every condition; all of them if there is none.
-#[derive(Deserialize)]
+/// Selects the parked messages that match every condition; all of them if there is none. In a partitioned
+/// queue, positions and `resume` require `partition`.
+#[derive(Clone, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct UnparkRequest {
-    #[serde(default, deserialize_with = "not_null")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(nullable = false))]
     key: Option<String>,
-    #[serde(default, deserialize_with = "not_null")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(nullable = false))]
     key_base64: Option<String>,
     /// A subject pattern.
-    #[serde(default, deserialize_with = "not_null")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(nullable = false, min_length = 1))]
     subject: Option<String>,
     #[serde(default)]
     headers: Headers,
-    #[serde(default, deserialize_with = "not_null")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(nullable = false, minimum = 1))]
     from_position: Option<u64>,
     /// Inclusive.
-    #[serde(default, deserialize_with = "not_null")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(nullable = false, minimum = 1))]
     to_position: Option<u64>,
     /// The last failure's reason; empty for messages without one.
-    #[serde(default, deserialize_with = "not_null")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(nullable = false))]
     reason: Option<String>,
     /// The kind of that reason, as `by_kind` lists it.
-    #[serde(default, deserialize_with = "not_null")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(nullable = false))]
     kind: Option<String>,
     /// Only these messages.
-    #[serde(default, deserialize_with = "not_null")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(nullable = false, min_items = 1, max_items = 1000))]
     positions: Option<Vec<u64>>,
     /// Spreads the work over time. Not together with `reason`, `kind` or `positions`.
@@ -122,7 +127,7 @@ struct UnparkRequest {
     resume: u64,
 }
 
-#[derive(Serialize)]
+#[derive(Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Unparked {
     /// How many messages this request affected, or would affect.
@@ -171,6 +176,58 @@ fn selector(given: &UnparkRequest) -> Result<Selector> {
 
 async fn unpark(
     caller: Caller,
+    source: Source,
+    mut given: UnparkRequest,
+    action: Action,
+) -> Result<Unparked> {
+    let done = unpark_here(&caller, source, given.clone(), action).await;
+    if given.from_position.or(given.to_position).is_some() || given.positions.is_some() || given.resume != 0 {
+        return done;
+    }
+    let partitions = match Outcome::of(done)? {
+        Outcome::Done(done) => return Ok(done),
+        Outcome::Partitioned(partitions) => partitions,
+    };
+    given.per_second = given.per_second.div_ceil(partitions);
+    let (ask, is_dry) = (caller.again(), given.dry_run);
+    let each = move |partition| -> futures::future::BoxFuture<'static, _> {
+        Box::pin(unpark_to_the_end(ask.clone(), given.clone(), partition))
+    };
+    let mut answers = Ask::each_with(0..partitions, each);
+    if is_dry {
+        // It changes nothing, so the first error is the answer.
+        let mut sum = Unparked::default();
+        while let Some((_, answer)) = answers.next().await {
+            sum = sum.plus(&answer?);
+        }
+        return Ok(sum);
+    }
+    Ok(changed(answers).await?.iter().fold(Unparked::default(), Unparked::plus))
+}
+
+/// One `next` cannot continue several partitions, so each is scanned to its end.
+async fn unpark_to_the_end(ask: Ask, mut given: UnparkRequest, partition: u32) -> Result<Unparked> {
+    let mut sum = Unparked::default();
+    loop {
+        let page: Unparked = ask.clone().waiting(Duration::ZERO).json(&given)?.get(partition).await?;
+        sum = sum.plus(&page);
+        let Some(next) = page.next else { return Ok(sum) };
+        given.resume = next;
+    }
+}
+
+impl Unparked {
+    fn plus(self, other: &Self) -> Self {
+        Self {
+            messages: self.messages + other.messages,
+            background: self.background || other.background,
+            next: None,
+        }
+    }
+}
+
+async fn unpark_here(
+    caller: &Caller,
     Path((queue, subscription)): Source,
     given: UnparkRequest,
     action: Action,

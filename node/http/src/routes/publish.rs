@@ -20,6 +20,7 @@ use crate::extract::raw_message::{self};
 use crate::extract::{Caller, MessagesBody, Path, parse_json};
 use crate::json::bounded;
 use crate::json::message::{NewMessage, encode};
+use crate::json::values::unless_default;
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
@@ -49,7 +50,9 @@ pub struct Raw(Vec<u8>);
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Receipt {
-    position: u64,
+    /// In a partitioned queue it is of the request's partition, and absent if the message went to another.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    position: Option<u64>,
     /// The queue already had a message with this id, at `position`.
     duplicate: bool,
 }
@@ -70,7 +73,9 @@ pub struct Placement {
     /// Which message of the request it is, counted from 0.
     index: usize,
     queue: String,
-    position: u64,
+    /// In a partitioned queue it is of the request's partition, and absent if the message went to another.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    position: Option<u64>,
     /// The queue already had a message with this id, at `position`.
     duplicate: bool,
 }
@@ -80,7 +85,7 @@ pub fn placements(Placed { queue, positions, .. }: Placed, first: usize) -> impl
     positions.into_iter().flat_map(one_by_one).zip(first..).map(move |(run, index)| Placement {
         index,
         queue: queue.clone(),
-        position: run.first_position,
+        position: unless_default(run.first_position),
         duplicate: run.duplicate,
     })
 }
@@ -133,8 +138,9 @@ pub async fn to_queue(
     check_queue_name("queue", &queue)?;
     let done = store(caller, queue, headers, messages).await?;
     let runs = done.published.into_iter().flat_map(|placed| placed.positions).flat_map(one_by_one);
-    let mut receipts: Vec<_> =
-        runs.map(|run| Receipt { position: run.first_position, duplicate: run.duplicate }).collect();
+    let mut receipts: Vec<_> = runs
+        .map(|run| Receipt { position: unless_default(run.first_position), duplicate: run.duplicate })
+        .collect();
     let published = receipts.pop_if(|_| !is_batch).map_or(Published::Batch { receipts }, Published::One);
     Ok((StatusCode::CREATED, replayed(done.duplicate), Json(published)).into_response())
 }

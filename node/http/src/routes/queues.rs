@@ -1,26 +1,29 @@
 //! Creates, shows, changes, purges and deletes queues.
 
 use axum::Json;
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
+use futures::StreamExt as _;
 use quorate_machine::command::{CreateQueue, UpdateQueue};
 use quorate_node::service::reason::Reason;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
+use super::partitions::extend_namespace;
 use super::subscriptions::{self, Subscription};
 #[cfg(test)]
 use crate::extract::conditions::IfMatch;
 use crate::extract::conditions::{Tag, etag, if_match, with_any};
-use crate::extract::{Caller, JsonBody, Path};
+use crate::extract::{Caller, JsonBody, Path, Query};
 use crate::json::settings::QueueSettings;
 use crate::json::values::Time;
+use crate::partitions::{Outcome, Partial, changed, escape};
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
 pub const ROUTES: &[Route] = routes![show_queue, put_queue, delete_queue, purge_queue];
 
 /// A queue with its subscriptions.
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Queue {
     name: String,
@@ -29,21 +32,25 @@ struct Queue {
     revision: u64,
     settings: QueueSettings,
     subscriptions: Vec<Subscription>,
-    /// Problems with its routes and forward rules.
+    /// Problems with its routes and forward rules, and with messages in transit.
     warnings: Vec<String>,
     /// Queues that forward to it.
     forwarded_from: Vec<String>,
 }
 
-async fn shown(caller: &Caller, name: &str) -> Result<Response> {
+async fn shown(caller: &Caller, name: &str, partial: Partial) -> Result<Response> {
     let (queue, _) = caller.service().queue(&caller.context, name).await?;
-    let (warnings, forwarded_from) = caller.service().check_queue(&caller.context, name).await?;
     let tag = etag(format!("{}-{}", queue.revision, queue.created_at_ms));
+    if queue.partitions > 0 && caller.partition().is_none() {
+        let whole = Box::pin(of_all_partitions(caller, name, queue.partitions, partial)).await?;
+        return Ok((tag, caller.large(&whole)?).into_response());
+    }
+    let (warnings, forwarded_from) = caller.service().check_queue(&caller.context, name).await?;
     let queue = Queue {
         created_at: Time(queue.created_at_ms),
         revision: queue.revision,
-        settings: QueueSettings::of(&queue.queue, queue.routes),
-        subscriptions: subscriptions::all(caller, name).await?,
+        settings: QueueSettings::of(&queue.queue, queue.routes, queue.partitions),
+        subscriptions: subscriptions::all(caller, name, partial).await?,
         name: queue.name,
         warnings,
         forwarded_from,
@@ -51,11 +58,47 @@ async fn shown(caller: &Caller, name: &str) -> Result<Response> {
     Ok((tag, Json(queue)).into_response())
 }
 
+async fn of_all_partitions(caller: &Caller, name: &str, partitions: u32, partial: Partial) -> Result<Queue> {
+    let ask = caller.ask(Method::GET, format!("/v1/queues/{}", escape(name)));
+    let mut whole: Queue = ask.get(0).await?;
+    whole.subscriptions.iter_mut().for_each(Subscription::begin_sum);
+    let mut answers = ask.each::<Queue>(1..partitions);
+    while let Some((partition, answer)) = answers.next().await {
+        let part = match answer {
+            // Its definition is still in transit.
+            Err(problem) if problem.reason() == Reason::UnknownQueue => Some((Vec::new(), Vec::new())),
+            answer => partial.accept(answer)?.map(|part| (part.subscriptions, part.warnings)),
+        };
+        let (subscriptions, warnings) = part.unzip();
+        whole.subscriptions.iter_mut().for_each(|sum| sum.add(partition, subscriptions.as_deref()));
+        for warning in warnings.into_iter().flatten() {
+            if !whole.warnings.contains(&warning) {
+                whole.warnings.push(warning);
+            }
+        }
+    }
+    Ok(whole)
+}
+
+/// The subscriptions of a partitioned queue, with their sums.
+pub async fn summed(
+    caller: &Caller,
+    name: &str,
+    partitions: u32,
+    partial: Partial,
+) -> Result<Vec<Subscription>> {
+    Ok(of_all_partitions(caller, name, partitions, partial).await?.subscriptions)
+}
+
 /// Show a queue
-#[cfg_attr(test, utoipa::path(get, path = "/v1/queues/{queue}", tag = "queues",
+#[cfg_attr(test, utoipa::path(get, path = "/v1/queues/{queue}", tag = "queues", params(Partial),
     responses((status = OK, description = "The queue.", body = Queue))))]
-async fn show_queue(caller: Caller, Path(name): Path<String>) -> Result<Response> {
-    shown(&caller, &name).await
+async fn show_queue(
+    caller: Caller,
+    Path(name): Path<String>,
+    Query(partial): Query<Partial>,
+) -> Result<Response> {
+    shown(&caller, &name, partial).await
 }
 
 /// Create a queue, or replace its settings
@@ -73,6 +116,7 @@ async fn put_queue(
     headers: HeaderMap,
     JsonBody(given): JsonBody<QueueSettings>,
 ) -> Result<(StatusCode, Response)> {
+    let (partitions, shards) = (given.partitions, given.shards.unwrap_or(0));
     let (delivery, (queue, routes)) = (given.delivery(), given.queue());
     let is_new = match if_match(&headers)? {
         Some(_) if delivery != Default::default() => {
@@ -81,6 +125,12 @@ async fn put_queue(
             return Err(problem.action("use PUT /v1/queues/{queue}/subscriptions/default with If-Match"));
         }
         Some(tags) => {
+            if let Some(given) = partitions
+                && given.max(1) != caller.service().queue(&caller.context, &name).await?.0.partitions.max(1)
+            {
+                let problem = Problem::field("partitions", "cannot be changed with the settings");
+                return Err(problem.action("use PUT /v1/queues/{queue}/partitions"));
+            }
             let new = UpdateQueue { name: name.clone(), queue, routes, ..UpdateQueue::default() };
             with_any(tags, |tag| update(&caller, new.clone(), tag)).await?;
             false
@@ -89,10 +139,22 @@ async fn put_queue(
             let ((settings, filter, forward), name) = (delivery, name.clone());
             let create =
                 CreateQueue { name, settings, queue, filter, routes, forward, ..CreateQueue::default() };
-            caller.service().create_queue(&caller.context, create).await?.1
+            let partitions = partitions.unwrap_or(0);
+            let create =
+                || caller.service().create_partitioned_queue(&caller.context, create.clone(), partitions);
+            match create().await {
+                Ok((_, is_new)) => is_new,
+                Err(error) => {
+                    extend_namespace(&caller, error.into(), partitions, shards).await?;
+                    create().await?.1
+                }
+            }
         }
     };
-    Ok((if is_new { StatusCode::CREATED } else { StatusCode::OK }, shown(&caller, &name).await?))
+    Ok((
+        if is_new { StatusCode::CREATED } else { StatusCode::OK },
+        shown(&caller, &name, Partial::YES).await?,
+    ))
 }
 
 async fn update(caller: &Caller, new: UpdateQueue, tag: Tag) -> Result<u64> {
@@ -119,6 +181,9 @@ async fn delete_queue(caller: Caller, Path(name): Path<String>) -> Result<Status
 #[cfg_attr(test, utoipa::path(post, path = "/v1/queues/{queue}/purge", tag = "queues",
     responses((status = NO_CONTENT, description = "Purged."))))]
 async fn purge_queue(caller: Caller, Path(name): Path<String>) -> Result<StatusCode> {
-    caller.service().purge_queue(&caller.context, name).await?;
+    let purged = caller.service().purge_queue(&caller.context, name).await;
+    if let Outcome::Partitioned(partitions) = Outcome::of(purged)? {
+        changed::<()>(caller.again().each(0..partitions)).await?;
+    }
     Ok(StatusCode::NO_CONTENT)
 }

@@ -1,19 +1,27 @@
 //! Leases messages with a long poll, and settles the leases.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use axum::Json;
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
+use futures::StreamExt as _;
 use quorate_machine::limits::SETTLE_RANGES_MAX;
 use quorate_machine::reply::LeftHow;
 use quorate_node::service::consume::Delivery as Leased;
 use quorate_node::service::error::CommandError;
 use quorate_node::service::receive::{Receive, Received};
 use serde::{Deserialize, Serialize};
+use serde_json::json;
+use serde_json::value::RawValue;
 
 use super::subscriptions::Source;
 use crate::extract::{Caller, JsonBody, Path, SettingsBody, parse_json};
 use crate::json::lease::{Lease, Settlement};
 use crate::json::message::{Message, decode};
+use crate::json::values::unless_default;
 use crate::json::{bounded, respond};
+use crate::partitions::{Ask, Outcome, poll};
 use crate::problem::{Problem, ProblemBody, Result};
 use crate::route::{Route, routes};
 
@@ -23,7 +31,8 @@ pub const ROUTES: &[Route] = routes![receive, receive_from, settle, settle_in];
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields, default)]
 struct ReceiveRequest {
-    /// The most messages to return. Default: 1. A response also ends at about 4 MiB.
+    /// The most messages to return. Default: 1. A response also ends at about 4 MiB, and has the messages of
+    /// only one partition.
     #[cfg_attr(test, schema(maximum = 512))]
     count: u32,
     /// How long to wait for the first message. Default: not at all.
@@ -42,6 +51,9 @@ struct Delivery {
     /// Absent if the subscription has `auto_ack`.
     #[serde(skip_serializing_if = "Option::is_none")]
     lease: Option<Lease>,
+    /// Set in a partitioned queue. Each partition has its own positions and tokens.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    partition: Option<u32>,
     /// A fencing token: every later lease in the subscription has a greater one.
     token: u64,
     /// Counted from 1.
@@ -57,6 +69,9 @@ struct Delivery {
 struct Deliveries {
     /// In the order in which to process them. Empty if none came in time.
     messages: Vec<Delivery>,
+    /// If there are no messages: partitions that did not answer, and may have some.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unavailable_partitions: Option<Vec<u32>>,
 }
 
 /// Receive messages
@@ -83,24 +98,35 @@ async fn receive_from(
 ) -> Result<Response> {
     let _counted = caller.count_connection()?;
     let ((queue, subscription), name) = (source.clone(), consumer.unwrap_or_else(|| "http".into()));
-    let wanted = Receive { queue, subscription, count, wait_ms, lease_ms, name };
+    let wanted = Receive { queue, subscription, count, wait_ms, lease_ms, name: name.clone() };
+    let (partition, of) = (caller.partition(), source.clone());
     let encode = Box::new(move |received: &Received| {
-        let json = deliveries(&source, received).ok().and_then(|all| serde_json::to_vec(&all).ok());
+        let json = deliveries(&of, partition, received).ok().and_then(|all| serde_json::to_vec(&all).ok());
         json.map(Into::into)
             .ok_or_else(|| CommandError::Internal("a stored message cannot be decoded".into()))
     });
-    let (bytes, permit) = caller.service().receive(&caller.context, wanted, encode).await?;
-    Ok(respond::reserved("application/json", bytes, permit))
+    let partitions = match Outcome::of(caller.service().receive(&caller.context, wanted, encode).await)? {
+        Outcome::Done((bytes, permit)) => return Ok(respond::reserved("application/json", bytes, permit)),
+        Outcome::Partitioned(partitions) => partitions,
+    };
+    let take = caller.again().json(&json!({ "count": count, "lease_ms": lease_ms, "consumer": name }))?;
+    let polled = Box::pin(poll::receive(&caller, source, take, (partitions, Duration::from_millis(wait_ms))));
+    Ok(polled.await?.unwrap_or_else(|unavailable| {
+        Json(Deliveries { messages: Vec::new(), unavailable_partitions: unless_default(unavailable) })
+            .into_response()
+    }))
 }
 
-fn deliveries(source: &(String, String), received: &Received) -> Result<Deliveries> {
+fn deliveries(source: &(String, String), partition: Option<u32>, received: &Received) -> Result<Deliveries> {
     let delivery = |Leased { position, token, attempt, published_at_ms, lease_left_ms, message, .. }| {
         let (queue, subscription) = source.clone();
-        let lease = (!received.is_acknowledged).then_some(Lease { queue, subscription, position, token });
+        let lease =
+            (!received.is_acknowledged).then_some(Lease { queue, subscription, partition, position, token });
         let message = Message::new(position, published_at_ms, decode(message)?);
-        Ok(Delivery { lease, token, attempt, lease_left_ms, message })
+        Ok(Delivery { lease, partition, token, attempt, lease_left_ms, message })
     };
-    Ok(Deliveries { messages: received.deliveries.iter().cloned().map(delivery).collect::<Result<_>>()? })
+    let messages = received.deliveries.iter().cloned().map(delivery).collect::<Result<_>>()?;
+    Ok(Deliveries { messages, unavailable_partitions: None })
 }
 
 /// Up to 512 leases.
@@ -119,7 +145,7 @@ struct NeedlessKey {
 }
 
 /// What became of a message that was to be retried or released.
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 enum Instead {
@@ -129,7 +155,7 @@ enum Instead {
     Expired,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct SettleResult {
     lease: Lease,
@@ -142,7 +168,7 @@ struct SettleResult {
     error: Option<ProblemBody>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Settled {
     /// In the order of the request.
@@ -175,6 +201,13 @@ async fn settle_in(
         return Err(Problem::field("lease", format!("{} is not of {queue}/{subscription}", other.lease)));
     }
     let ranges = all.iter().map(Settlement::range).collect::<Result<_>>()?;
+    match caller.partition() {
+        Some(partition) => all.iter().try_for_each(|one| one.lease.check_in(partition))?,
+        None if all.iter().any(|one| one.lease.partition.is_some()) => {
+            return Box::pin(settle_by_partition(&caller, all, parse_json(&body.bytes)?)).await.map(Json);
+        }
+        None => {}
+    }
     let results = caller.service().settle_leases(&caller.context, (&queue, &subscription), ranges).await?;
     let results = all.into_iter().zip(results).map(|(one, result)| SettleResult {
         lease: one.lease,
@@ -188,4 +221,39 @@ async fn settle_in(
         error: result.err().map(|refusal| Problem::from(refusal).into_body()),
     });
     Ok(Json(Settled { results: results.collect() }))
+}
+
+/// Sends each partition its leases, `as_given`. Fails only if all partitions do.
+async fn settle_by_partition(
+    caller: &Caller,
+    all: Vec<Settlement>,
+    as_given: Vec<Box<RawValue>>,
+) -> Result<Settled> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for (one, given) in all.iter().zip(as_given) {
+        groups.entry(one.lease.partition.unwrap_or(0)).or_default().push(given);
+    }
+    let mut asks = BTreeMap::new();
+    for (partition, group) in groups {
+        asks.insert(partition, caller.again().json(&group)?);
+    }
+    let partitions = Vec::from_iter(asks.keys().copied()).into_iter();
+    let mut answers = BTreeMap::new();
+    let mut sent = Ask::each_with(partitions, move |partition| asks[&partition].get::<Settled>(partition));
+    while let Some((partition, answer)) = sent.next().await {
+        answers.insert(partition, answer.map(|settled| settled.results.into_iter()));
+    }
+    if let Some(Err(problem)) = answers.values().find(|it| it.is_ok()).or_else(|| answers.values().next()) {
+        return Err(problem.clone());
+    }
+    let result = |lease: Lease| match answers.get_mut(&lease.partition.unwrap_or(0))? {
+        Ok(results) => results.next(),
+        Err(problem) => Some(SettleResult {
+            lease,
+            settled: false,
+            instead: None,
+            error: Some(problem.clone().into_body()),
+        }),
+    };
+    Ok(Settled { results: all.into_iter().map(|one| one.lease).filter_map(result).collect() })
 }

@@ -1,7 +1,10 @@
 //! Shows, waits for and cancels a message by its id.
 
+use std::time::Duration;
+
 use axum::http::StatusCode;
 use axum::response::Response;
+use futures::StreamExt as _;
 use quorate_machine::command::Cancel;
 use quorate_machine::read::{Finished, Status};
 use quorate_node::service::reason::Reason;
@@ -12,6 +15,7 @@ use serde_json::value::RawValue;
 use crate::extract::{Caller, Path, Query};
 use crate::json::progress::{Progress, progress};
 use crate::json::values::{Time, json_or_base64, kebab_case};
+use crate::partitions::{Outcome, changed};
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
@@ -32,6 +36,9 @@ struct StatusQuery {
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct MessageStatus {
+    /// Set in a partitioned queue.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    partition: Option<u32>,
     position: u64,
     published_at: Time,
     #[serde(flatten)]
@@ -53,16 +60,17 @@ pub struct MessageStatus {
     result_base64: Option<String>,
 }
 
-pub fn shown(source: (&str, &str), status: Status) -> MessageStatus {
+pub fn shown(source: (&str, &str), partition: Option<u32>, status: Status) -> MessageStatus {
     let Status { message, progress: reported, finished } = status;
     let (result, result_base64) = json_or_base64(finished.as_ref().map_or(&[], |it| &it.result));
     let (reported, progress_base64) = json_or_base64(&reported);
     let (outcome, finished_at) =
         finished.map(|Finished { outcome, at_ms, .. }| (kebab_case(outcome), Time(at_ms))).unzip();
     MessageStatus {
+        partition,
         position: message.position,
         published_at: Time(message.published_at_ms),
-        delivery: progress(source, message),
+        delivery: progress(source, partition, message),
         outcome,
         finished_at,
         progress: reported,
@@ -84,12 +92,42 @@ async fn message_status(
 ) -> Result<Response> {
     let (source, wait_ms) = ((&*queue, subscription.as_deref().unwrap_or("default")), wait_ms.unwrap_or(0));
     let _counted = if wait_ms > 0 { caller.count_connection()? } else { Vec::new() };
-    let (found, _) = caller.service().message_status(&caller.context, source, &id, wait_ms).await?;
+    let found =
+        match Outcome::of(caller.service().message_status(&caller.context, source, &id, wait_ms).await)? {
+            Outcome::Done((found, _)) => found,
+            Outcome::Partitioned(partitions) => {
+                let partition = Box::pin(partition_of_id(&caller, partitions)).await?;
+                return caller.again().waiting(Duration::from_millis(wait_ms)).send(partition).await;
+            }
+        };
     let unknown = || {
         Problem::new(Reason::UnknownMessage, format!("no status is known for the id {id:?}"))
             .action("check the id; a finished message is known only for the subscription's keep_status_ms")
     };
-    caller.large(&shown(source, found.ok_or_else(unknown)?))
+    caller.large(&shown(source, caller.partition(), found.ok_or_else(unknown)?))
+}
+
+/// The partition with the latest message of the request's id. A key may have sent it to any of them.
+async fn partition_of_id(caller: &Caller, partitions: u32) -> Result<u32> {
+    #[derive(Deserialize)]
+    struct Found {
+        published_at: Time,
+    }
+    let mut answers = caller.again().with("wait_ms", 0).each::<Found>(0..partitions);
+    let (mut latest, mut failed) = (None, None);
+    while let Some((partition, answer)) = answers.next().await {
+        match answer {
+            Ok(found) => latest = latest.max(Some((found.published_at, partition))),
+            Err(problem) if problem.reason() == Reason::UnknownMessage => {}
+            Err(problem) => failed = Some(problem),
+        }
+    }
+    match (latest, failed) {
+        (Some((_, partition)), _) => Ok(partition),
+        (None, Some(problem)) => Err(problem),
+        // It says that the id is unknown.
+        (None, None) => Ok(0),
+    }
 }
 
 /// Cancel a message by its id
@@ -99,6 +137,20 @@ async fn message_status(
     responses((status = NO_CONTENT, description = "Cancelled."))))]
 async fn cancel_by_id(caller: Caller, Path((queue, id)): Path<(String, String)>) -> Result<StatusCode> {
     let cancel = vec![Cancel { queue, id, in_any_state: true, ..Cancel::default() }];
-    caller.service().transact(&caller.context, Transaction { cancel, ..Transaction::default() }).await?;
+    let done =
+        caller.service().transact(&caller.context, Transaction { cancel, ..Transaction::default() }).await;
+    if let Outcome::Partitioned(partitions) = Outcome::of(done)? {
+        let mut answers: Vec<(u32, Result<()>)> = caller.again().each(0..partitions).collect().await;
+        // Most partitions do not have the id. That is the answer only if none has it.
+        let is_absent = |(_, answer): &(u32, Result<()>)| {
+            answer
+                .as_ref()
+                .is_err_and(|it| matches!(it.reason(), Reason::UnknownMessage | Reason::NotDelayed))
+        };
+        if !answers.iter().all(is_absent) {
+            answers.retain(|answer| !is_absent(answer));
+        }
+        changed(futures::stream::iter(answers).boxed()).await?;
+    }
     Ok(StatusCode::NO_CONTENT)
 }

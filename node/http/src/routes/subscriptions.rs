@@ -3,19 +3,21 @@
 use axum::Json;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
-use quorate_machine::command::{CreateSub, Pause, Seek, UpdateSub};
+use quorate_machine::command::{CreateSub, Pause, Seek, StartKind, UpdateSub};
 use quorate_machine::read::SubInfo;
 use quorate_machine::reply::Refusal;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use super::options::SubscriptionOptions;
 #[cfg(test)]
 use crate::extract::conditions::IfMatch;
 use crate::extract::conditions::{etag, if_match, with_any};
-use crate::extract::{Caller, JsonBody, Path};
+use crate::extract::{Caller, JsonBody, Path, Query};
 use crate::json::settings::SubscriptionSettings;
 use crate::json::stats::Stats;
 use crate::json::values::{Start, unless_default};
+use crate::partitions::{Outcome, Partial, changed};
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
@@ -33,7 +35,7 @@ pub const ROUTES: &[Route] = routes![
 pub type Source = Path<(String, String)>;
 
 /// An independent position in a queue, with its own consumers.
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Subscription {
     name: String,
@@ -43,10 +45,10 @@ pub struct Subscription {
     settings: SubscriptionSettings,
     options: SubscriptionOptions,
     stats: Stats,
-    /// The first position that is not done.
+    /// The first position that is not done. Absent in a sum over partitions.
     #[serde(skip_serializing_if = "Option::is_none")]
     first_position: Option<u64>,
-    /// The position of the last message that was published; 0 if there was none.
+    /// The position of the last message that was published; 0 if there was none, and in such a sum.
     last_position: u64,
     /// Messages that ever expired.
     expired: u64,
@@ -54,6 +56,47 @@ pub struct Subscription {
     discarded: u64,
     /// Messages that a limit or retention ever removed.
     dropped: u64,
+    /// For a partitioned queue: the parts of the sums.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    by_partition: Option<Vec<PartitionStats>>,
+    /// With `partial`: partitions that did not answer, and that the sums leave out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unavailable_partitions: Option<Vec<u32>>,
+}
+
+/// A subscription in one partition.
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct PartitionStats {
+    partition: u32,
+    /// Absent if the partition did not answer. `in_transit` counts the messages that wait to leave it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stats: Option<Stats>,
+}
+
+impl Subscription {
+    /// Turns the subscription of partition 0 into the start of a sum.
+    pub fn begin_sum(&mut self) {
+        (self.first_position, self.last_position) = (None, 0);
+        self.by_partition = Some(vec![PartitionStats { partition: 0, stats: Some(self.stats) }]);
+    }
+
+    /// Adds its namesake among a partition's subscriptions; `None` if the partition did not answer.
+    pub fn add(&mut self, partition: u32, found: Option<&[Self]>) {
+        let part = found.map(|all| all.iter().find(|one| one.name == self.name));
+        let stats = part.map(|part| part.map(|it| it.stats).unwrap_or_default());
+        self.by_partition.get_or_insert_default().push(PartitionStats { partition, stats });
+        match part {
+            None => self.unavailable_partitions.get_or_insert_default().push(partition),
+            Some(None) => {}
+            Some(Some(part)) => {
+                self.stats = self.stats.plus(part.stats);
+                self.expired += part.expired;
+                self.discarded += part.discarded;
+                self.dropped += part.dropped;
+            }
+        }
+    }
 }
 
 #[derive(Serialize)]
@@ -62,11 +105,20 @@ struct Subscriptions {
     subscriptions: Vec<Subscription>,
 }
 
-pub async fn all(caller: &Caller, queue: &str) -> Result<Vec<Subscription>> {
-    let (found, _) = caller.service().subs(&caller.context, queue).await?;
+pub async fn all(caller: &Caller, queue: &str, partial: Partial) -> Result<Vec<Subscription>> {
+    let found = match Outcome::of(caller.service().subs(&caller.context, queue).await)? {
+        Outcome::Done((found, _)) => found,
+        Outcome::Partitioned(count) => {
+            return Box::pin(super::queues::summed(caller, queue, count, partial)).await;
+        }
+    };
+    let in_transit = match caller.partition() {
+        Some(_) => Some(caller.service().in_transit(&caller.context, queue).await?),
+        None => None,
+    };
     let rates = caller.service().current_rates(&caller.context);
     let shown = |SubInfo { name, settings, filter, options, forward, revision, paused, stat }| Subscription {
-        stats: Stats::new(&stat, rates.of(queue, &name)),
+        stats: Stats { in_transit, ..Stats::new(&stat, rates.of(queue, &name)) },
         name,
         revision,
         paused,
@@ -77,28 +129,38 @@ pub async fn all(caller: &Caller, queue: &str) -> Result<Vec<Subscription>> {
         expired: stat.counts.expired,
         discarded: stat.counts.discarded,
         dropped: stat.counts.dropped,
+        by_partition: None,
+        unavailable_partitions: None,
     };
     Ok(found.into_iter().map(shown).collect())
 }
 
-async fn shown(caller: &Caller, queue: &str, name: String) -> Result<Response> {
-    let found = all(caller, queue).await?.into_iter().find(|one| one.name == name);
+async fn shown(caller: &Caller, queue: &str, name: String, partial: Partial) -> Result<Response> {
+    let found = all(caller, queue, partial).await?.into_iter().find(|one| one.name == name);
     let found = found.ok_or(Refusal::UnknownSubscription(name))?;
     Ok((etag(found.revision), Json(found)).into_response())
 }
 
 /// List a queue's subscriptions
-#[cfg_attr(test, utoipa::path(get, path = "/v1/queues/{queue}/subscriptions", tag = "subscriptions",
+#[cfg_attr(test, utoipa::path(get, path = "/v1/queues/{queue}/subscriptions", tag = "subscriptions", params(Partial),
     responses((status = OK, description = "Sorted by name.", body = Subscriptions))))]
-async fn list_subscriptions(caller: Caller, Path(queue): Path<String>) -> Result<Response> {
-    caller.large(&Subscriptions { subscriptions: all(&caller, &queue).await? })
+async fn list_subscriptions(
+    caller: Caller,
+    Path(queue): Path<String>,
+    Query(partial): Query<Partial>,
+) -> Result<Response> {
+    caller.large(&Subscriptions { subscriptions: all(&caller, &queue, partial).await? })
 }
 
 /// Show a subscription
 #[cfg_attr(test, utoipa::path(get, path = "/v1/queues/{queue}/subscriptions/{subscription}", tag = "subscriptions",
-    responses((status = OK, description = "The subscription.", body = Subscription))))]
-async fn show_subscription(caller: Caller, Path((queue, name)): Source) -> Result<Response> {
-    shown(&caller, &queue, name).await
+    params(Partial), responses((status = OK, description = "The subscription.", body = Subscription))))]
+async fn show_subscription(
+    caller: Caller,
+    Path((queue, name)): Source,
+    Query(partial): Query<Partial>,
+) -> Result<Response> {
+    shown(&caller, &queue, name, partial).await
 }
 
 /// Create a subscription, or replace its settings
@@ -140,7 +202,7 @@ async fn put_subscription(
         }
     };
     let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
-    Ok((status, shown(&caller, &source.0, source.1).await?))
+    Ok((status, shown(&caller, &source.0, source.1, Partial::YES).await?))
 }
 
 /// Delete a subscription
@@ -170,7 +232,7 @@ async fn set_paused(caller: Caller, Path((queue, name)): Source, paused: bool) -
     Ok(StatusCode::NO_CONTENT)
 }
 
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct SeekRequest {
@@ -180,13 +242,15 @@ struct SeekRequest {
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Sought {
-    /// Where the subscription continues.
-    position: u64,
+    /// Where the subscription continues. Absent if it was moved in all partitions of a queue.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    position: Option<u64>,
 }
 
 /// Move a subscription to a position or a time
 ///
-/// Its leases are revoked. Earlier messages are done, and later ones are delivered again.
+/// Its leases are revoked. Earlier messages are done, and later ones are delivered again. In a
+/// partitioned queue, a position requires `partition`.
 #[cfg_attr(test, utoipa::path(post, path = "/v1/queues/{queue}/subscriptions/{subscription}/seek", tag = "subscriptions",
     request_body = SeekRequest, responses((status = OK, description = "Moved.", body = Sought))))]
 async fn seek(
@@ -195,5 +259,15 @@ async fn seek(
     JsonBody(given): JsonBody<SeekRequest>,
 ) -> Result<Json<Sought>> {
     let seek = Seek { queue, name, to: given.to.0, ..Seek::default() };
-    Ok(Json(Sought { position: caller.service().seek_sub(&caller.context, seek).await? }))
+    let position = match caller.service().seek_sub(&caller.context, seek).await {
+        sought if given.to.0.kind() == StartKind::Position => Some(sought?),
+        sought => match Outcome::of(sought)? {
+            Outcome::Done(position) => Some(position),
+            Outcome::Partitioned(partitions) => {
+                changed::<IgnoredAny>(caller.again().json(&given)?.each(0..partitions)).await?;
+                None
+            }
+        },
+    };
+    Ok(Json(Sought { position }))
 }

@@ -1,7 +1,7 @@
 //! Atomic transactions.
 
 use axum::Json;
-use axum::response::IntoResponse;
+use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use quorate_machine::check_queue_name;
 use quorate_machine::command::{
@@ -9,6 +9,7 @@ use quorate_machine::command::{
 };
 use quorate_machine::limits::{SETTLE_RANGES_MAX, TRANSACTION_MESSAGES_MAX, TRANSACTION_PARTS_MAX};
 use quorate_node::service::transactions::Transaction;
+use quorate_terms::partitions::REPLY_PREFIX;
 use serde::{Deserialize, Serialize};
 
 use super::publish::{Placement, placements};
@@ -20,6 +21,7 @@ use crate::json::bounded;
 use crate::json::lease::{Lease, Settlement};
 use crate::json::message::{NewMessage, encode};
 use crate::json::values::bytes_in;
+use crate::partitions::cross_partition;
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
@@ -122,11 +124,18 @@ struct Committed {
 
 /// Commit a transaction
 ///
-/// Checks preconditions, settles leases, publishes and writes keys atomically.
+/// Checks preconditions, settles leases, publishes and writes keys atomically. Leases of a partitioned
+/// queue must be of one partition, in which the transaction then runs.
 #[cfg_attr(test, utoipa::path(post, path = "/v1/transact", tag = "messages", params(IdempotencyKey),
     request_body = TransactRequest, responses((status = OK, description = "Committed.", body = Committed))))]
-async fn transact(caller: Caller, body: MessagesBody) -> Result<impl IntoResponse> {
-    let TransactRequest { require, settle, cancel, take_parked, publish, put } = parse_json(&body.bytes)?;
+async fn transact(caller: Caller, body: MessagesBody) -> Result<Response> {
+    let given: TransactRequest = parse_json(&body.bytes)?;
+    if let Some(partition) = given.elsewhere(caller.partition())? {
+        drop(given);
+        let ask = caller.again().header("idempotency-key", &body.headers).body(body.bytes.clone());
+        return ask.send(partition).await;
+    }
+    let TransactRequest { require, settle, cancel, take_parked, publish, put } = given;
     let once = idempotency(&caller, &body.headers, [b"transact", &body.bytes[..]])?;
     let lease = |one: Settlement| Ok((one.lease.queue.clone(), one.lease.subscription.clone(), one.range()?));
     let cancelled = |Cancel { queue, position, id, if_delayed, in_any_state }| command::Cancel {
@@ -157,7 +166,37 @@ async fn transact(caller: Caller, body: MessagesBody) -> Result<impl IntoRespons
     Ok((
         replayed(done.duplicate),
         Json(Committed { published: published.collect(), versions: done.versions }),
-    ))
+    )
+        .into_response())
+}
+
+impl TransactRequest {
+    /// The partition that its leases send it to, unless the request has `named` one.
+    fn elsewhere(&self, named: Option<u32>) -> Result<Option<u32>> {
+        let required = self.require.iter().filter_map(|one| one.lease.as_ref());
+        let mut leases = self.settle.iter().map(|one| &one.lease).chain(required);
+        let Some(partition) = named.or_else(|| leases.clone().find_map(|lease| lease.partition)) else {
+            return Ok(None);
+        };
+        leases.try_for_each(|lease| lease.check_in(partition))?;
+        if named.is_some() {
+            return Ok(None);
+        }
+        // A key that all workers share would silently become one key in each partition. A reply is awaited
+        // in the partition of its request.
+        let is_portable = self.require.iter().all(|one| one.lease.is_some())
+            && self.put.iter().all(|put| put.key.starts_with(REPLY_PREFIX))
+            && self.cancel.is_empty()
+            && self.take_parked.is_empty();
+        if is_portable {
+            return Ok(Some(partition));
+        }
+        let message = format!(
+            "its leases are of partition {partition}, so its keys, preconditions and cancels would apply to \
+             that partition alone"
+        );
+        Err(cross_partition(message).action("add ?partition= with the leases' partition if that is intended"))
+    }
 }
 
 fn precondition(given: Precondition) -> Result<Require> {
@@ -173,7 +212,7 @@ fn precondition(given: Precondition) -> Result<Require> {
             let subscription = subscription.unwrap_or_default();
             Condition::LengthBelow(RequireLengthBelow { queue, subscription, length })
         }
-        (None, None, None, None, None, None, Some(Lease { queue, subscription, position, token })) => {
+        (None, None, None, None, None, None, Some(Lease { queue, subscription, position, token, .. })) => {
             Condition::Held(LeaseRange {
                 queue,
                 subscription,

@@ -20,14 +20,13 @@ impl Naive {
     }
 }
 
+fn here(namespace: &str) -> String {
+    if namespace.is_empty() { "default" } else { namespace }.into()
+}
+
 fn what(op: &Op) -> Option<(Act, String, String)> {
-    let here =
-        |namespace: &String| if namespace.is_empty() { "default".to_owned() } else { namespace.clone() };
-    let sub = |queue: &str, name: &str| match name {
-        "" => format!("{queue}/default"),
-        name => format!("{queue}/{name}"),
-    };
     let nowhere = String::new();
+    let sub = |queue: &str, name: &str| format!("{queue}/{}", if name.is_empty() { "default" } else { name });
     Some(match op {
         Op::CreateQueue(one) => (Act::CreateQueue, here(&one.namespace), one.name.clone()),
         Op::UpdateQueue(one) => (Act::UpdateQueue, here(&one.namespace), one.name.clone()),
@@ -85,6 +84,9 @@ fn what(op: &Op) -> Option<(Act, String, String)> {
         | Op::PutLayout(_)
         | Op::ClosePlacement(_)
         | Op::SyncCatalogue(_)
+        | Op::PartitionQueue(_)
+        | Op::Relay(_)
+        | Op::TrimRelayed(_)
         | Op::GiveNodeIds(_)
         | Op::RaiseVersion(_)
         | Op::BeginEpoch(_) => return None,

@@ -332,6 +332,7 @@ fn queues_of(store: &impl Read, naive: &Naive, namespace: &str) -> Same {
         revision: row.revision,
         routes: row.routes.clone(),
         stat: row.subs.get("default").map(|sub| view::stat(row, sub, naive)),
+        partitions: 0,
     };
     let here = naive.queues.iter().filter(|(path, _)| parts(path).0 == namespace);
     let expected: Vec<QueueInfo> = here.map(info).collect();

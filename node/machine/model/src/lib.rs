@@ -9,6 +9,10 @@
 //! Limits that only bound the machine's work are not modelled: deadlines and rows per tick; the number of
 //! queues, producers and consumers; bytes per namespace; messages scanned and batches removed per entry;
 //! dropped forwards before version 6; and the conversion of a large or rate-limited unpark into a job.
+//!
+//! [`naive::Naive`] models one shard without partitions. It knows no namespace `name@k`, and fails the
+//! comparison on `PartitionQueue`, `Relay` and `TrimRelayed`. Placement, relays and definitions have their
+//! own model in the machine's `tests/suite/partitions/model.rs`, which in turn has no leases or timers.
 
 mod access;
 mod acts;

@@ -4,7 +4,7 @@ use quorate_machine::command::{Batch, Op};
 use quorate_machine::reply::{Outcome, Refusal, Reply};
 use quorate_machine::work::Step;
 
-use crate::naive::{Naive, Queue, Sub};
+use crate::naive::{Naive, Queue, Sub, invalid};
 use crate::namespaces::path;
 use crate::validate::validate;
 
@@ -91,6 +91,10 @@ impl Naive {
                 Ok(Reply::Done)
             }
             Op::GiveNodeIds(command) => self.give_node_ids(command.above, command.count),
+            Op::PartitionQueue(_) | Op::Relay(_) | Op::TrimRelayed(_) => {
+                self.wrong.get_or_insert_with(|| format!("{} is left to the model of partitions", op.name()));
+                Err(invalid("partitions"))
+            }
             Op::RaiseVersion(command) => {
                 self.raised_to = self.raised_to.max(command.to);
                 Ok(Reply::VersionActive(self.version()))

@@ -107,8 +107,8 @@ pub fn effects(effects: &[Effect]) -> Vec<Effect> {
                 );
             }
             Effect::Attached { .. } | Effect::Ended { .. } | Effect::KvChanged { .. } => each.push(*effect),
-            // It only wakes a reader, which then reads the state.
-            Effect::StatusChanged { .. } => {}
+            // They only wake a reader, which then reads the state.
+            Effect::StatusChanged { .. } | Effect::InTransit => {}
         }
     }
     each.sort();

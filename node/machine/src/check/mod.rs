@@ -15,6 +15,7 @@ mod subs;
 mod tombstone;
 mod topology;
 mod trace;
+mod transit;
 mod users;
 mod view;
 
@@ -45,6 +46,7 @@ pub fn check(store: &impl Read) -> Result<(), String> {
     topology::check(store, &mut view)?;
     options::check(store, &mut view)?;
     outbox::check(store, &mut view)?;
+    transit::check(store, &view)?;
     tombstone::check(store, &view)?;
     sessions::check(store, &view)?;
     producers::check(store, &mut view)?;

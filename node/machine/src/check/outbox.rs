@@ -55,6 +55,7 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
         let inbound = pending.iter().filter(|(queue, _)| queue.namespace == id).map(|(_, sum)| sum.2).sum();
         ensure(row.inbound == inbound, || format!("{row:?} has {inbound} blocked copies of publishes"))?;
     }
+    super::transit::count(store, &mut pins)?;
     count_shared(store, &mut pins)?;
     check_pins(store, pins)
 }

@@ -25,9 +25,10 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
         let namespace = u32::from_be_bytes(key[1..5].try_into().map_err(|_| "record key is too short")?);
         let id = QueueId { namespace, queue: key::last_u64(&key).map_err(failed)? };
         let Routed { name, patterns, .. } = row::decode(&key, value).map_err(failed)?;
-        let name_key = key::queue_name(namespace, Name::stored(&name).map_err(failed)?);
-        let named = row::get_u64(store, &name_key).map_err(failed)?;
-        ensure(named == Some(id.queue), || format!("a route to {id:?} has the wrong queue name {name:?}"))?;
+        let named = crate::lookup::find_queue(store, namespace, Name::stored(&name).map_err(failed)?);
+        ensure(named.map_err(failed)? == Some(id), || {
+            format!("a route to {id:?} has the wrong queue name {name:?}")
+        })?;
         let found = found.entry(id).or_default();
         found.extend(patterns);
         found.sort();

@@ -45,7 +45,7 @@ impl View {
             "a queue and its subscriptions refer to different consumer lists".into()
         })?;
         for (key, value) in scan(store, &key::all(Table::QueueName))? {
-            let queue = u64::from_be_bytes(value[..].try_into().map_err(|_| "queue name record has no id")?);
+            let (queue, _) = row::to_queue_name(&value).map_err(failed)?;
             let id = QueueId { namespace: u32::from_be_bytes([key[1], key[2], key[3], key[4]]), queue };
             ensure(view.queues.contains_key(&id), || format!("the name index lists missing queue {id:?}"))?;
         }

@@ -65,6 +65,7 @@ macro_rules! operations {
             /// # Errors
             /// [`Refusal::Invalid`], which names the field and its valid values.
             pub fn validate(&self) -> Result<(), Refusal> {
+                self.check_unbound()?;
                 match self { $(Self::$name($c) => $validate,)* }
             }
 

@@ -15,6 +15,7 @@ mod declare;
 mod forward;
 mod message;
 mod namespace;
+mod partition;
 mod producer;
 mod queue;
 mod settings;
@@ -37,6 +38,9 @@ pub use consumer::{Attach, Away, Credit, Detach, Outcome, Settle, SettleRange};
 pub use forward::{Forward, ForwardOn};
 pub use message::{Action, Reschedule, Selector, Unpark};
 pub use namespace::{IDEMPOTENCY_PREFIX, PutNamespace, Quotas};
+pub use partition::{
+    Cargo, Definition, Parcel, PartitionQueue, Relay, SubDefinition, SubjectRoute, TrimRelayed,
+};
 pub use producer::{CloseProducer, OpenProducer, Publish};
 pub use queue::{CreateQueue, DeleteQueue, Purge, UpdateQueue};
 pub use settings::{OnExhausted, OnFull, Order, QueueSettings, Retain, Settings};

@@ -23,7 +23,7 @@ use crate::reply::{
 use crate::store::{Read, Store};
 use crate::tx::Tx;
 use crate::weight::{self, INCREMENTAL, SMALL, WHOLE_ENTRY};
-use crate::{ops, precheck, validate};
+use crate::{ops, precheck, transit, validate};
 
 operations! {
     |c, store, tx|
@@ -75,7 +75,7 @@ operations! {
 
     /// Appends messages to a queue.
     5 Publish {
-        reply: Vec<PositionRun> = Reply::Published { positions } => positions,
+        reply: Vec<PositionRun> = Reply::Published { positions } | Reply::Relaying { positions, .. } => positions,
         validate: validate::publish(c),
         precheck: precheck::publish(store, c),
         apply: ops::publish(tx, c),
@@ -419,6 +419,40 @@ operations! {
         precheck: Ok(()),
         apply: ops::sync_catalogue(tx, c),
         weight: INCREMENTAL + 2 * SMALL * c.records() as u64,
+        audit: None,
+        access: Access::ClusterAdmin,
+    }
+
+    /// Creates a partitioned queue, or raises the number of a queue's partitions.
+    38 PartitionQueue {
+        validate: validate::partition_queue(c),
+        precheck: Ok(()),
+        apply: ops::partition_queue(tx, &c),
+        weight: INCREMENTAL,
+        audit: acts::on_queue(
+            if c.raises { Act::UpdateQueue } else { Act::CreateQueue },
+            &c.create.namespace,
+            &c.create.name,
+        ),
+        access: Access::Queue(Manage, &c.create.name),
+    }
+
+    /// Takes messages or definitions from another partition.
+    39 Relay {
+        validate: validate::relay(c),
+        precheck: Ok(()),
+        apply: ops::relay(tx, &c),
+        weight: weight::relay(c),
+        audit: None,
+        access: Access::ClusterAdmin,
+    }
+
+    /// Deletes what other partitions have taken.
+    40 TrimRelayed {
+        validate: validate::trim_relayed(c),
+        precheck: Ok(()),
+        apply: transit::trim(tx, &c),
+        weight: SMALL * c.numbers.len() as u64,
         audit: None,
         access: Access::ClusterAdmin,
     }

@@ -55,6 +55,9 @@ pub struct Transact {
     /// Progress and results for some of `settle`. Since version 6.
     #[prost(message, repeated, tag = "14")]
     pub reports: Vec<Report>,
+    /// In a partition after the first, which has no routes: those of its subjects. Since version 6.
+    #[prost(message, repeated, tag = "15")]
+    pub routes: Vec<super::SubjectRoute>,
 }
 
 /// The result of a message that is acknowledged, or the progress of one whose lease is extended. It is

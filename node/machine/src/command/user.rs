@@ -134,9 +134,9 @@ impl Grant {
             && (self.gives(Permission::Admin) || self.gives(permission) && self.covers(subject))
     }
 
-    /// Whether it is for this namespace.
+    /// Whether it is for this namespace, or for the namespace of this partition.
     pub fn applies_in(&self, namespace: &str) -> bool {
-        self.namespace == "*" || self.namespace == namespace
+        self.namespace == "*" || self.namespace == quorate_terms::partitions::split(namespace).0
     }
 
     /// Whether its pattern matches, whatever it permits.

@@ -53,6 +53,9 @@ impl Op {
             Op::PutLayout(_) | Op::PlaceNamespace(_) | Op::ClosePlacement(_) | Op::SyncCatalogue(_) => {
                 "a second shard"
             }
+            Op::PartitionQueue(_) | Op::Relay(_) | Op::TrimRelayed(_) => "a partitioned queue",
+            Op::PutNamespace(one) if one.name.contains('@') => "a partition",
+            Op::Transact(one) if !one.routes.is_empty() => "a partition",
             Op::SetSubOptions(_) => "a rate limit, a concurrency limit or keeping statuses",
             Op::Transact(one) if one.cancel.iter().any(|it| it.in_any_state) => {
                 "cancelling a message that is due"

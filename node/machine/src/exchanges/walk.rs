@@ -112,8 +112,7 @@ impl<'m> Walk<'m> {
         let (namespace, mut targets) = (self.namespace, Vec::new());
         for name in names {
             let Ok(valid) = Name::queue("queue", &name) else { continue };
-            let queue = row::get_u64(&tx.rows, &key::queue_name(namespace, valid))?;
-            targets.extend(queue.map(|queue| (name, QueueId { namespace, queue })));
+            targets.extend(crate::lookup::find_queue(&tx.rows, namespace, valid)?.map(|id| (name, id)));
         }
         self.check(tx)?;
         let targets = Targets::from(targets);

@@ -11,7 +11,8 @@ use prost::Message as _;
 use quorate_simpoint::{Bug, local_clock_ms, planted};
 
 use super::deferred;
-use crate::command::QueueSettings;
+use super::split::{self, Split};
+use crate::command::{Parcel, QueueSettings};
 use crate::error::Stop;
 use crate::limits::{CHUNK_MESSAGES_WITH_ROWS_MAX, PRIORITY_MAX, PUBLISH_MESSAGES_MAX};
 use crate::message::{DELAYED, EXPIRES, IDENTIFIED, KEYED, Message, PRIORITISED, attributes};
@@ -49,6 +50,14 @@ impl<'a> Messages<'a> {
     /// As a client publishes them.
     pub(super) fn new(lengths: &'a [u32], bytes: &'a Bytes, attributes: u32, producer: u64) -> Self {
         Self { lengths, bytes, attributes, producer, forwarded: false, is_copy: false, link: None }
+    }
+
+    /// A part of them, published in the same way.
+    fn like<'p>(self, part: &'p Parcel) -> Messages<'p>
+    where
+        'a: 'p,
+    {
+        Messages { lengths: &part.lengths, bytes: &part.messages, attributes: part.attributes, ..self }
     }
 
     fn omitted(&self) -> u32 {
@@ -124,6 +133,8 @@ pub(super) struct Plan<'a> {
     /// For each message the position at which the queue has it already; empty if none has an id.
     known: Vec<Option<u64>>,
     is_deferred: bool,
+    /// If set, only its local part enters this partition, and `known` is about that part.
+    split: Option<Box<Split>>,
 }
 
 /// [`plan`] for a command that may follow [deferred](super::deferred) ones.
@@ -133,7 +144,7 @@ pub(super) fn plan_or_defer<'a, S: Store>(
     messages: Messages<'a>,
 ) -> Result<Plan<'a>, Stop> {
     if deferred::admits(tx, queue.namespace, &[(queue, messages)], 0)? {
-        return Ok(Plan { queue, messages, known: Vec::new(), is_deferred: true });
+        return Ok(Plan { queue, messages, known: Vec::new(), is_deferred: true, split: None });
     }
     deferred::write(tx)?;
     plan(tx, queue, messages)
@@ -145,6 +156,21 @@ pub(super) fn plan<'a, S: Store>(
     queue: QueueId,
     messages: Messages<'a>,
 ) -> Result<Plan<'a>, Stop> {
+    let split = split::plan(tx, queue, messages)?.map(Box::new);
+    let known = match &split {
+        Some(split) if split.local.lengths.is_empty() => Vec::new(),
+        Some(split) => admit(tx, queue, messages.like(&split.local))?,
+        None => admit(tx, queue, messages)?,
+    };
+    Ok(Plan { queue, messages, known, is_deferred: false, split })
+}
+
+/// Returns [`Plan::known`].
+fn admit<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    messages: Messages<'_>,
+) -> Result<Vec<Option<u64>>, Stop> {
     let mut known = Vec::new();
     if messages.attributes & IDENTIFIED != 0 {
         let ids: Vec<u128> = messages.each().map(|message| id_of(&message.id)).collect();
@@ -160,13 +186,19 @@ pub(super) fn plan<'a, S: Store>(
     if !lengths.is_empty() {
         ready_limit::check_room(tx, queue, || fresh(&messages.body_sizes()))?;
     }
-    Ok(Plan { queue, messages, known, is_deferred: false })
+    Ok(known)
 }
 
 impl Plan<'_> {
     /// The messages enter the queue. Returns where all of them are.
     pub(super) fn carry_out<S: Store>(self, tx: &mut Tx<'_, S>) -> Result<Vec<PositionRun>, StoreError> {
-        let Self { queue, messages, known, is_deferred } = self;
+        let Self { queue, messages, known, is_deferred, split } = self;
+        if let Some(split) = split {
+            let local =
+                Plan { queue, messages: messages.like(&split.local), known, is_deferred, split: None };
+            let positions = local.carry_out(tx)?;
+            return split.send(tx, queue, &positions);
+        }
         if is_deferred {
             return deferred::push(tx, queue, messages);
         }
@@ -215,12 +247,7 @@ impl Plan<'_> {
 pub(super) fn push(positions: &mut Vec<PositionRun>, first_position: u64, count: u64, duplicate: bool) {
     let count = count as u32;
     match positions.last_mut() {
-        Some(last)
-            if last.first_position + u64::from(last.count) == first_position
-                && last.duplicate == duplicate =>
-        {
-            last.count += count;
-        }
+        Some(last) if last.end() == first_position && last.duplicate == duplicate => last.count += count,
         _ => positions.push(PositionRun { first_position, count, duplicate }),
     }
 }

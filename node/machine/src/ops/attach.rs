@@ -29,6 +29,9 @@ pub(crate) fn attach<S: Store>(tx: &mut Tx<'_, S>, command: Attach) -> Done {
     let resumed = known.filter(|_| its == Some(sub));
     let (before, role) = (resumed.map(|id| tx.consumer(id).map(Consumer::role)).transpose()?, command.role());
     check_role(tx.sub(sub)?, before, role, &command.queue)?;
+    if role == Role::Exclusive && command.namespace.contains('@') && tx.queue(queue)?.partitions() > 0 {
+        return Err(super::partition_queue::exclusive().into());
+    }
     let consumer = match (known, its) {
         (Some(consumer), Some(its)) if its == sub => consumer,
         (Some(_), Some(_)) => {

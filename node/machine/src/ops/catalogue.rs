@@ -60,7 +60,7 @@ pub(crate) fn put_layout<S: Store>(tx: &mut Tx<'_, S>, PutLayout { mut layout }:
 }
 
 pub(crate) fn place_namespace<S: Store>(tx: &mut Tx<'_, S>, command: &PlaceNamespace) -> Done {
-    let (name, progress) = (Name::of("name", &command.name)?, owned(tx)?);
+    let (name, progress) = (Name::stored_namespace("name", &command.name)?, owned(tx)?);
     if lookup::find_namespace(&tx.rows, name)?.is_some() || find(tx, name)?.is_some() {
         return Err(Refusal::NamespaceExists(command.name.clone()).into());
     }
@@ -84,7 +84,8 @@ pub(super) fn find<S: Store>(tx: &Tx<'_, S>, name: Name<'_>) -> Result<Option<Pl
 
 /// [`PutNamespace`] of a placed namespace. A deletion only begins, since its shard knows whether it is empty.
 pub(super) fn put_placed<S: Store>(tx: &mut Tx<'_, S>, command: &PutNamespace, old: Placement) -> Done {
-    let (name, progress, given) = (Name::of("name", &command.name)?, owned(tx)?, command.revision);
+    let (name, progress, given) =
+        (Name::stored_namespace("name", &command.name)?, owned(tx)?, command.revision);
     if given == 0 {
         return Err(Refusal::NamespaceExists(old.name).into());
     }
@@ -96,7 +97,8 @@ pub(super) fn put_placed<S: Store>(tx: &mut Tx<'_, S>, command: &PutNamespace, o
 }
 
 pub(crate) fn close_placement<S: Store>(tx: &mut Tx<'_, S>, command: &ClosePlacement) -> Done {
-    let (name, progress, given) = (Name::of("name", &command.name)?, owned(tx)?, command.revision);
+    let (name, progress, given) =
+        (Name::stored_namespace("name", &command.name)?, owned(tx)?, command.revision);
     let old = find(tx, name)?.ok_or_else(|| Refusal::UnknownNamespace(command.name.clone()))?;
     if given != old.revision || !old.is_closing {
         return Err(Refusal::RevisionChanged { given, current: old.revision }.into());

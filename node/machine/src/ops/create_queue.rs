@@ -21,14 +21,13 @@ pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) 
     let queue_settings = settings::resolve_queue(&command.queue)?;
     let filter = filter::check(command.filter.as_ref())?;
     let name_key = key::queue_name(namespace, name);
-    if let Some(queue) = row::get_u64(&tx.rows, &name_key)? {
-        let id = QueueId { namespace, queue };
+    if let Some(id) = lookup::find_queue(&tx.rows, namespace, name)? {
         if routes::of(&tx.rows, id)? != command.routes {
             return Err(Refusal::QueueExists(command.name.clone()).into());
         }
         return again(tx, id, command, (queue_settings, resolved, filter));
     }
-    forward::find(&tx.rows, namespace, &command.forward)?;
+    forward::find(tx, namespace, &command.forward)?;
     let mut counts = *tx.namespace(namespace)?;
     if counts.queues >= QUEUES_MAX {
         return Err(Refusal::LimitReached { what: "queues in a namespace", limit: QUEUES_MAX }.into());

@@ -29,7 +29,7 @@ pub(crate) fn create_sub<S: Store>(tx: &mut Tx<'_, S>, command: &CreateSub) -> D
         }
         return Ok(Reply::SubCreated { settings: resolved, created: false });
     }
-    forward::find(&tx.rows, queue.namespace, &command.forward)?;
+    forward::find(tx, queue.namespace, &command.forward)?;
     let row = tx.queue(queue)?;
     settings::check_priorities("order", &row.settings, resolved.order())?;
     if row.subs.len() >= SUBSCRIPTIONS_MAX {

@@ -70,8 +70,9 @@ pub(super) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, name: Name<'_>) 
         tx.rows.remove(&key::deadline_retain(due_ms, id), &[])?;
     }
     routes::remove(tx, id)?;
-    *tx.find_queue(id)? = None;
+    let was_partitioned = tx.find_queue(id)?.take().is_some_and(|row| row.partitions() > 0);
     let mut counts = *tx.namespace(id.namespace)?;
+    counts.partitioned_queues = counts.partitioned_queues.saturating_sub(was_partitioned.into());
     counts.subscriptions = counts.subscriptions.saturating_sub(held);
     counts.status_bytes = counts.status_bytes.saturating_sub(status_bytes);
     counts.queues = counts.queues.saturating_sub(1);

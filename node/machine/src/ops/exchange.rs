@@ -109,7 +109,7 @@ pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
             }
             target => target.auto_delete,
         },
-        false => lookup::queue(&tx.rows, &command.namespace, &binding.target).map(|_| false)?,
+        false => lookup::whole_queue(&tx.rows, &command.namespace, &binding.target).map(|_| false)?,
     };
     let lookup = matching::lookup_key(kind, &binding.key);
     let row = key::binding(namespace, binding, lookup);

@@ -185,6 +185,5 @@ fn store<S: Store>(
 }
 
 fn find(rows: &impl Read, namespace: u32, name: &str) -> Result<Option<QueueId>, StoreError> {
-    let queue = row::get_u64(rows, &key::queue_name(namespace, Name::stored(name)?))?;
-    Ok(queue.map(|queue| QueueId { namespace, queue }))
+    crate::lookup::find_queue(rows, namespace, Name::stored(name)?)
 }

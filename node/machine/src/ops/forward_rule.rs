@@ -5,17 +5,19 @@ use prost::Message as _;
 
 use super::append::{self, Messages};
 use super::forward::Sent;
+use super::split;
 use crate::command::ForwardOn;
 use crate::error::Stop;
 use crate::limits::{FORWARD_HEADER_PREFIX, FORWARD_HEADERS, FORWARD_THROUGH_MAX};
+use crate::lookup;
 use crate::message::{Header, Message, attributes};
 use crate::names::Name;
 use crate::reply::Refusal;
 use crate::store::{Store, StoreError};
-use crate::tables::row::{self, Unsent};
-use crate::tables::{QueueId, key};
+use crate::tables::key;
+use crate::tables::row::{self, Partitioning, Queue, Unsent};
 use crate::tx::Tx;
-use crate::versions::OWNERS;
+use crate::versions::{OUTBOXES, OWNERS};
 
 pub(super) fn publish<S: Store>(
     tx: &mut Tx<'_, S>,
@@ -32,12 +34,22 @@ pub(super) fn publish<S: Store>(
 }
 
 fn append<S: Store>(tx: &mut Tx<'_, S>, of: &Unsent, position: u64, message: Message) -> Result<(), Stop> {
-    let name = Name::stored(&of.to)?;
-    let queue = row::get_u64(&tx.rows, &key::queue_name(of.namespace, name))?;
-    let queue = queue.ok_or_else(|| Refusal::UnknownQueue(of.to.clone()))?;
-    let to = QueueId { namespace: of.namespace, queue };
+    let to = lookup::find_queue(&tx.rows, of.namespace, Name::stored(&of.to)?)?;
+    let source = match to {
+        None if tx.version >= OUTBOXES => {
+            let row = tx.rows.uncounted().get(&key::queue(of.source()))?;
+            row.map(|row| row::decode::<Queue>(b"queue", row)).transpose()?.and_then(|row| row.partitioning)
+        }
+        _ => None,
+    };
+    let source = source.filter(|source| source.own > 0);
+    if to.is_none() && source.is_none() {
+        return Err(Refusal::UnknownQueue(of.to.clone()).into());
+    }
     let mut copy = copy(of, position, message, tx.version)?;
-    if !tx.queue(to)?.settings.priorities {
+    if let Some(to) = to
+        && !tx.queue(to)?.settings.priorities
+    {
         copy.priority = 0;
     }
     let bytes = Bytes::from(copy.encode_to_vec());
@@ -45,6 +57,10 @@ fn append<S: Store>(tx: &mut Tx<'_, S>, of: &Unsent, position: u64, message: Mes
     let forwarded = tx.version >= OWNERS;
     let messages =
         Messages { forwarded, is_copy: true, ..Messages::new(&lengths, &bytes, attributes(&copy), 0) };
+    let Some(to) = to else {
+        let Partitioning { namespace, own, .. } = source.unwrap_or_default();
+        return split::pass_to_first(tx, (of.namespace, &namespace, own), &of.to, messages, false);
+    };
     messages.check_attributes(tx, to)?;
     append::plan(tx, to, messages)?.carry_out(tx)?;
     Ok(())
@@ -89,5 +105,5 @@ fn copy(of: &Unsent, position: u64, message: Message, version: u32) -> Result<Me
         }
     }
     let (id, delay_ms, deliver_at_ms, ttl_ms) = (String::new(), 0, 0, 0);
-    Ok(Message { id, headers, delay_ms, deliver_at_ms, ttl_ms, ..message })
+    Ok(Message { id, headers, delay_ms, deliver_at_ms, ttl_ms, partition: None, ..message })
 }

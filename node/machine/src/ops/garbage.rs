@@ -38,6 +38,7 @@ fn of_queues() -> impl Iterator<Item = Table> {
         .chain(OF_SUBS)
         .chain([Table::Latest, Table::LatestIn, Table::Trace, Table::Forward])
         .chain(OF_OPTIONS)
+        .chain([Table::Relayed])
 }
 
 pub(super) fn sweep<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
@@ -98,7 +99,8 @@ fn sweep_one<S: Store>(
         }
         Some(11) => {
             let namespace = fields.u32()?;
-            vec![key::tombstones(namespace), key::tombstone_orders(namespace)]
+            let relayed = key::of_queue(Table::Relayed, QueueId::shared(namespace));
+            vec![key::tombstones(namespace), key::tombstone_orders(namespace), relayed]
         }
         Some(12) => return trace::trim(tx, fields.queue()?, until),
         _ => {

@@ -13,7 +13,7 @@ use crate::command::Publish;
 use crate::error::{Done, Stop};
 use crate::limits::{PRODUCER_UNACKED_MAX, RECEIPTS_DROPPED_MIN};
 use crate::lookup;
-use crate::reply::{PositionRun, Refusal, Reply};
+use crate::reply::{PositionRun, Refusal, Reply, Span};
 use crate::store::{Read, Store, StoreError};
 use crate::tables::row::{self, ProducerRun};
 use crate::tables::{Key, QueueId, key};
@@ -24,17 +24,17 @@ pub(crate) fn publish<S: Store>(tx: &mut Tx<'_, S>, command: Publish) -> Done {
     let Publish { lengths, messages: bytes, attributes, .. } = &command;
     let (lengths, attributes) = (&lengths[..], *attributes);
     let all = Messages::new(lengths, bytes, attributes, command.producer);
-    let id = match tx.version >= PAGED_LANES {
-        true => super::deferred::queue(tx, &command.namespace, &command.queue)?,
-        false => lookup::queue(&tx.rows, &command.namespace, &command.queue)?,
+    let (id, _) = match tx.version >= PAGED_LANES {
+        true => super::deferred::whole_queue(tx, &command.namespace, &command.queue)?,
+        false => lookup::whole_queue(&tx.rows, &command.namespace, &command.queue)?,
     };
     all.check_attributes(tx, id)?;
     if command.producer == 0 && command.epoch == 0 && command.first_seq == 0 {
         let positions = append::plan_or_defer(tx, id, all)?.carry_out(tx)?;
-        return Ok(Reply::Published { positions });
+        return Ok(reply(positions, tx.sent.span));
     }
     let known = check_session(tx, id.namespace, &command)?;
-    let mut positions = receipts(tx, id, &command, known)?;
+    let (mut positions, earlier) = receipts(tx, id, &command, known)?;
     let skipped: usize = lengths[..known as usize].iter().map(|length| *length as usize).sum();
     let (again, rest) = (bytes.slice(..skipped), bytes.slice(skipped..));
     let plan =
@@ -52,13 +52,21 @@ pub(crate) fn publish<S: Store>(tx: &mut Tx<'_, S>, command: Publish) -> Done {
     let mut seq = command.first_seq + known;
     for PositionRun { first_position, count, duplicate } in plan.carry_out(tx)? {
         let count = u64::from(count);
-        let run = ProducerRun { queue: id.queue, first_position, count };
+        let transit = tx.sent.span.filter(|_| first_position == 0);
+        let run = ProducerRun { queue: id.queue, first_position, count, transit };
         keep_receipts(tx, command.producer, seq, run)?;
         push(&mut positions, first_position, count, duplicate);
         seq += count;
     }
     drop_receipts(tx, command.producer, acked_seq)?;
-    Ok(Reply::Published { positions })
+    Ok(reply(positions, Span::join(earlier, tx.sent.span)))
+}
+
+fn reply(positions: Vec<PositionRun>, transit: Option<Span>) -> Reply {
+    match transit {
+        Some(transit) => Reply::Relaying { positions, transit },
+        None => Reply::Published { positions },
+    }
 }
 
 /// Checks the session and the sequence. Returns how many of the messages it published before.
@@ -87,14 +95,15 @@ fn check_session<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, command: &Publish
     Ok(known)
 }
 
-/// The positions of the first `known` messages of the batch, from the session's receipts.
+/// The positions of the first `known` messages of the batch, and those that were relayed, from the session's
+/// receipts.
 fn receipts<S: Store>(
     tx: &Tx<'_, S>,
     id: QueueId,
     command: &Publish,
     known: u64,
-) -> Result<Vec<PositionRun>, Stop> {
-    let mut positions = Vec::new();
+) -> Result<(Vec<PositionRun>, Option<Span>), Stop> {
+    let (mut positions, mut transit) = (Vec::new(), None);
     let (mut seq, end) = (command.first_seq, command.first_seq + known);
     while seq < end {
         let from = key::producer_runs(command.producer);
@@ -114,10 +123,16 @@ fn receipts<S: Store>(
             return Err(Refusal::Invalid { field: "queue", problem: problem.into() }.into());
         }
         let count = (run.count - skipped).min(end - seq);
-        push(&mut positions, run.first_position + skipped, count, true);
+        push(
+            &mut positions,
+            if run.transit.is_some() { 0 } else { run.first_position + skipped },
+            count,
+            true,
+        );
+        transit = Span::join(transit, run.transit);
         seq += count;
     }
-    Ok(positions)
+    Ok((positions, transit))
 }
 
 fn lost(seq: u64) -> StoreError {
@@ -136,6 +151,7 @@ fn keep_receipts<S: Store>(
         let last: ProducerRun = row::decode(&key, value.clone())?;
         let continues = key::last_u64(&key)?.saturating_add(last.count) == first_seq
             && last.queue == run.queue
+            && last.transit.is_none()
             && last.first_position + last.count == run.first_position;
         if continues {
             let joined = ProducerRun { count: last.count + run.count, ..last };

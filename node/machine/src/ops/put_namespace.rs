@@ -17,12 +17,12 @@ use crate::reply::{Refusal, Reply};
 use crate::store::{Read, Store, StoreError};
 use crate::tables::key::NAMESPACE_DEFAULT;
 use crate::tables::row::{self, Ends, Ids, Namespace, Namespaces};
-use crate::tables::{Key, Table, key};
+use crate::tables::{Key, QueueId, Table, key};
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
 
 pub(crate) fn put_namespace<S: Store>(tx: &mut Tx<'_, S>, command: &PutNamespace) -> Done {
-    let (name, given) = (Name::of("name", &command.name)?, command.revision);
+    let (name, given) = (Name::stored_namespace("name", &command.name)?, command.revision);
     if tx.version >= OUTBOXES
         && let Some(placement) = catalogue::find(tx, name)?
     {
@@ -119,16 +119,20 @@ pub(super) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> R
     if row.queues > 0 || keys > 0 {
         return Err(Refusal::NamespaceInUse { queues: row.queues, keys }.into());
     }
-    let bindings = key::bindings(id);
-    if row.exchanges > 0 || tx.rows.uncounted().first(&bindings, &bindings.end())?.is_some() {
+    let has = |all: Key| tx.rows.uncounted().first(&all, &all.end()).map(|found| found.is_some());
+    if row.exchanges > 0 || has(key::bindings(id))? {
         return Err(Refusal::InUse { name: name.as_str().into(), what: "exchanges" }.into());
     }
+    if has(key::transits(id))? {
+        return Err(Refusal::InUse { name: name.as_str().into(), what: "messages in transit" }.into());
+    }
+    let has_relayed = has(key::of_queue(Table::Relayed, QueueId::shared(id)))?;
     let mut all: Namespaces = row::get(&tx.rows, &key::namespaces())?.unwrap_or_default();
     all.count = all.count.saturating_sub(1);
     bury(tx, &mut all, name, row.ends())?;
     tx.put_message(&key::namespaces(), &all)?;
     tx.rows.delete(&key::namespace_name(name))?;
-    if row.tombstones > 0 {
+    if row.tombstones > 0 || has_relayed {
         tx.rows.insert(&key::garbage_namespace(id), Bytes::new())?;
     }
     // Sessions of producers end by themselves, what deleted queues left is swept: then nothing is left of it.

@@ -74,7 +74,7 @@ fn remove_user<S: Store>(tx: &mut Tx<'_, S>, access: &mut Access, name: &str) ->
 }
 
 fn put_placement<S: Store>(tx: &mut Tx<'_, S>, shard: u32, placement: &Placement) -> Result<(), Stop> {
-    let name = Name::of("name", &placement.name)?;
+    let name = Name::stored_namespace("name", &placement.name)?;
     let local = lookup::find_namespace(&tx.rows, name)?;
     // A recovered shard 0 keeps the namespaces that it stores itself.
     if shard == 0 && local.is_some() {

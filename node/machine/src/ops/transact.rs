@@ -14,7 +14,7 @@ use super::append::{self, Messages};
 use super::bounds::Bounds;
 use super::producer_session::current_in;
 use super::ranges::Range;
-use super::{cancel, put, require, settle};
+use super::{cancel, put, require, settle, split};
 use crate::command::{Outcome, PublishTo, Report, SettleLease, TakeParked, Transact};
 use crate::error::{Done, Stop};
 use crate::limits::{ENTRY_ROWS, TRANSACTIONS_UNACKED_MAX};
@@ -24,7 +24,7 @@ use crate::subs::{park, status};
 use crate::tables::QueueId;
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
-use crate::{lookup, receipts, routes};
+use crate::{lookup, receipts};
 
 pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done {
     let namespace = lookup::namespace(&tx.rows, &command.namespace)?;
@@ -32,6 +32,7 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
     if let Some(receipt) = receipt(tx, command)? {
         return Ok(Reply::Transacted(receipt));
     }
+    split::check_keys(tx, namespace, command)?;
     let (begun, is_routed) = (tx.rows.touched(), command.publish.iter().any(|one| one.queue == EXCHANGES));
     // Only the state knows what routing costs, so the leader cannot limit it when it fills the entry.
     if is_routed && tx.version >= OUTBOXES && tx.routed.get(&namespace).is_some_and(|rows| *rows > ENTRY_ROWS)
@@ -54,6 +55,10 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
         }
         let mut done = Transacted::default();
         for (nth, publish) in (0..).zip(&command.publish) {
+            if let Some(passed) = split::pass_if_unknown(tx, namespace, (command, nth))? {
+                done.published.push(passed);
+                continue;
+            }
             match publish.queue == EXCHANGES {
                 true => super::routed::publish(tx, namespace, (command, nth), &mut bounds, &mut done)?,
                 false => publish_to(tx, command, nth, publish, (&mut bounds, &mut done.published))?,
@@ -63,7 +68,7 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
             done.versions.push(put::put(tx, namespace, put)?);
             bounds.check(tx)?;
         }
-        Ok(done)
+        Ok(Transacted { transit: tx.sent.span, ..done })
     });
     if is_routed {
         *tx.routed.entry(namespace).or_default() += tx.rows.touched() - begun;
@@ -140,7 +145,7 @@ fn publish_to<S: Store>(
     if queue.is_empty() {
         return route(tx, command, nth, messages, (bounds, published));
     }
-    let id = lookup::queue(&tx.rows, &command.namespace, queue)?;
+    let (id, _) = lookup::whole_queue(&tx.rows, &command.namespace, queue)?;
     let positions = append(tx, id, messages, bounds)?;
     published.push(Placed { queue: queue.clone(), positions, nth });
     Ok(())
@@ -168,12 +173,12 @@ fn route<S: Store>(
     (bounds, published): (&mut Bounds, &mut Vec<Placed>),
 ) -> Result<(), Stop> {
     let namespace = lookup::namespace(&tx.rows, &command.namespace)?;
-    let mut known: BTreeMap<String, BTreeMap<String, QueueId>> = BTreeMap::new();
-    let mut queues: BTreeMap<String, (QueueId, Vec<usize>)> = BTreeMap::new();
+    let mut known: BTreeMap<String, BTreeMap<String, Option<QueueId>>> = BTreeMap::new();
+    let mut queues: BTreeMap<String, (Option<QueueId>, Vec<usize>)> = BTreeMap::new();
     let mut owners = crate::owner::Owners::default();
     for (at, message) in messages.each().enumerate() {
         if !known.contains_key(&message.subject) {
-            let found = routes::find(&tx.rows, namespace, &message.subject, &mut owners)?;
+            let found = split::routed_to(tx, namespace, (command, &message.subject), &mut owners)?;
             // To match their patterns is as much again as to read them.
             tx.rows.work(found.len() as u64);
             bounds.check(tx)?;
@@ -189,13 +194,18 @@ fn route<S: Store>(
     }
     let offsets = messages.offsets();
     for (queue, (id, some)) in queues {
-        let positions = if some.len() == messages.lengths.len() {
-            append(tx, id, messages, bounds)?
-        } else {
-            let (lengths, bytes, attributes) = messages.some(&some, &offsets);
-            let some = Messages { lengths: &lengths, bytes: &bytes, attributes, ..messages };
-            append(tx, id, some, bounds)?
+        let part = (some.len() < messages.lengths.len()).then(|| messages.some(&some, &offsets));
+        let some = match &part {
+            Some((lengths, bytes, attributes)) => {
+                Messages { lengths, bytes, attributes: *attributes, ..messages }
+            }
+            None => messages,
         };
+        let positions = match id {
+            Some(id) => append(tx, id, some, bounds)?,
+            None => split::pass(tx, namespace, command, &queue, some)?,
+        };
+        bounds.check(tx)?;
         published.push(Placed { queue, positions, nth });
     }
     Ok(())

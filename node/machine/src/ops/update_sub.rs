@@ -34,7 +34,7 @@ pub(crate) fn update_sub<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateSub) -> D
         return Ok(Reply::Updated { revision: tx.sub(id)?.revision });
     }
     if !forwards {
-        forward::find(&tx.rows, id.queue.namespace, &command.forward)?;
+        forward::find(tx, id.queue.namespace, &command.forward)?;
         let name = Name::or_default("name", &command.name)?;
         forward::set(tx, id, (&command.namespace, &command.queue, name), &command.forward)?;
     }

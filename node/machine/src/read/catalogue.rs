@@ -1,6 +1,9 @@
 //! Reads the catalogue, or a data shard's copy of it.
 
+use std::collections::BTreeMap;
+
 use prost::Message;
+use quorate_terms::partitions;
 
 use super::error::ReadError;
 use crate::catalogue::{Catalogue, Progress};
@@ -22,12 +25,29 @@ pub fn layout(store: &impl Read) -> Result<Layout, StoreError> {
 
 /// Where a namespace is, unless it is in shard 0.
 pub fn placement(store: &impl Read, name: &str) -> Result<Option<Placement>, ReadError> {
-    Ok(row::get(store, &key::placement(Name::of("name", name)?))?)
+    Ok(row::get(store, &key::placement(Name::stored_namespace("name", name)?))?)
+}
+
+/// The shards of a namespace's partitions after the first, by partition.
+pub fn partition_shards(store: &impl Read, name: &str) -> Result<BTreeMap<u32, u32>, ReadError> {
+    let (plain, mut found) = (Name::or_default("name", partitions::split(name).0)?, BTreeMap::new());
+    for all in [key::namespace_name(plain), key::placement(plain)].into_iter().filter_map(|it| it.then("@")) {
+        let mut from = all.clone();
+        while let Some((place, value)) = store.first(&from, &all.end())? {
+            let is_placed = place[0] == Table::Placement as u8;
+            let shards = if is_placed { row::decode::<Placement>(&place, value)?.shards } else { Vec::new() };
+            let partition = partitions::split(&String::from_utf8_lossy(&place[1..])).1;
+            found.extend(partition.map(|partition| (partition, shards.first().copied().unwrap_or(0))));
+            from = Key::read(&place)?.next();
+        }
+    }
+    Ok(found)
 }
 
 /// Where the last namespace of this name in this shard ended.
 pub fn namespace_floor(store: &impl Read, name: &str) -> Result<Floor, ReadError> {
-    let former: Option<Ends> = row::get(store, &key::namespace_tombstone(Name::of("name", name)?))?;
+    let former: Option<Ends> =
+        row::get(store, &key::namespace_tombstone(Name::stored_namespace("name", name)?))?;
     let all: Namespaces = row::get(store, &key::namespaces())?.unwrap_or_default();
     Ok(former.or(all.floor).unwrap_or_default().into())
 }

@@ -23,11 +23,12 @@ mod status;
 mod summaries;
 mod topology;
 mod trace;
+mod transit;
 mod users;
 mod warnings;
 
 pub use acts::{Acts, acts};
-pub use catalogue::{catalogue, catalogue_progress, layout, namespace_floor, placement};
+pub use catalogue::{catalogue, catalogue_progress, layout, namespace_floor, partition_shards, placement};
 pub use consumers::{ConsumerInfo, consumer, consumers, consumers_of};
 pub use differences::differences;
 pub use error::ReadError;
@@ -48,6 +49,9 @@ pub use topology::{
     Bindings, Declared, bindings, declared, exchange, exchanges, is_fanning_out, stopped_bindings,
 };
 pub use trace::{Trace, TraceEvent, trace};
+pub use transit::{
+    Outbound, Waiting, check_target, defining, in_transit, outboxes, partitions, relay, routed_to, waiting,
+};
 pub use users::{UserInfo, revision_of, user, user_by_id, users};
 pub use warnings::{Warning, forwarded_from, warnings};
 

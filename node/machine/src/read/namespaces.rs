@@ -42,7 +42,7 @@ pub struct NamespaceInfo {
 
 /// A namespace by its name, `default` if that is empty. Refused if there is none.
 pub fn namespace(store: &impl Read, name: &str) -> Result<NamespaceInfo, ReadError> {
-    let name = Name::or_default("namespace", name)?;
+    let name = Name::namespace("namespace", name)?;
     Ok(info(name.as_str(), holds(store, lookup::namespace(store, name.as_str())?)?))
 }
 
@@ -55,7 +55,7 @@ pub fn namespaces(
 ) -> Result<(Vec<NamespaceInfo>, bool), ReadError> {
     let limit = if limit == 0 { PAGE_MAX } else { limit.min(PAGE_MAX) } as usize;
     let all = key::all(Table::NamespaceName);
-    let (mut from, end) = (rows::behind(&all, after, NAME_BYTES_MAX)?, all.end());
+    let (mut from, end) = (rows::behind(&all, after, NAME_BYTES_MAX + "@1023".len())?, all.end());
     let default = Name::DEFAULT.as_str();
     let (mut found, mut default_is_ahead) = (Vec::new(), after < default);
     loop {

@@ -30,6 +30,8 @@ pub struct QueueInfo {
     pub routes: Vec<String>,
     /// Figures of its `default` subscription, unless it was deleted.
     pub stat: Option<Stat>,
+    /// The number of its partitions; 0 if it has none. `stat` then needs a request that names one.
+    pub partitions: u32,
 }
 
 /// A subscription, as listed.
@@ -62,7 +64,7 @@ pub fn queues(
     after: &str,
     limit: u32,
 ) -> Result<(Vec<QueueInfo>, bool), ReadError> {
-    page(store, namespace, (after, limit), |id, name| info(store, id, name))
+    page(store, namespace, (after, limit), |id, name| info(store, namespace, id, name))
 }
 
 /// A page of a namespace's queues, each as `read` describes it.
@@ -84,7 +86,7 @@ pub(super) fn page<T>(
         }
         let unreadable = || StoreError("cannot decode a queue name".into());
         let name = std::str::from_utf8(key.get(all.len()..).ok_or_else(unreadable)?);
-        let queue = value[..].try_into().map(u64::from_be_bytes).map_err(|_| unreadable())?;
+        let (queue, _) = row::to_queue_name(&value)?;
         found.push(read(QueueId { namespace, queue }, name.map_err(|_| unreadable())?)?);
         from = Key::read(&key)?.next();
     }
@@ -93,11 +95,11 @@ pub(super) fn page<T>(
 
 /// One queue. Refused if it does not exist.
 pub fn queue(store: &impl Read, namespace: &str, name: &str) -> Result<QueueInfo, ReadError> {
-    let id = lookup::queue(store, namespace, name)?;
-    Ok(info(store, id, name)?)
+    let (id, _) = lookup::whole_queue(store, namespace, name)?;
+    Ok(info(store, namespace, id, name)?)
 }
 
-fn info(store: &impl Read, id: QueueId, name: &str) -> Result<QueueInfo, StoreError> {
+fn info(store: &impl Read, namespace: &str, id: QueueId, name: &str) -> Result<QueueInfo, StoreError> {
     let row = queue_row(store, id)?;
     let (settings, stat) = match lookup::sub(store, id, Name::DEFAULT.as_str()) {
         Ok(default) => {
@@ -111,9 +113,11 @@ fn info(store: &impl Read, id: QueueId, name: &str) -> Result<QueueInfo, StoreEr
         Err(Stop::Refused(_)) => (None, None),
         Err(Stop::Store(error)) => return Err(error),
     };
+    let partitions = row.partitions();
+    let stat = stat.filter(|_| lookup::in_partition((id, partitions), namespace, name).is_ok());
     let Queue { created_at_ms, settings: queue, revision, .. } = row;
     let routes = crate::routes::of(store, id)?;
-    Ok(QueueInfo { name: name.into(), settings, created_at_ms, queue, revision, routes, stat })
+    Ok(QueueInfo { name: name.into(), settings, created_at_ms, queue, revision, routes, stat, partitions })
 }
 
 /// The subscriptions of a queue, in the order of their names' bytes. Refused if there is no such queue.

@@ -15,6 +15,8 @@ pub struct QueueSummary {
     pub name: String,
     /// Sorted by name.
     pub subs: Vec<SubSummary>,
+    /// The number of its partitions; 0 if it has none. The statistics are those of one.
+    pub partitions: u32,
 }
 
 /// A subscription's statistics.
@@ -44,6 +46,7 @@ pub fn summaries(
             let stat = stat::count(store, sub, &queue, &row)?;
             Ok(SubSummary { name, order: row.settings.order(), paused: row.paused, stat })
         });
-        Ok(QueueSummary { name: name.into(), subs: subs.collect::<Result<_, StoreError>>()? })
+        let subs = subs.collect::<Result<_, StoreError>>()?;
+        Ok(QueueSummary { name: name.into(), subs, partitions: queue.partitions() })
     })
 }

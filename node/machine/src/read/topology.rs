@@ -111,7 +111,7 @@ fn page(
     let all = match which {
         Bindings::From(name) => get(store, id, name).map(|_| key::bindings_from(id, name))?,
         Bindings::ToQueue(name) => {
-            lookup::queue(store, namespace, name).map(|_| key::bindings_to(id, false, name))?
+            lookup::whole_queue(store, namespace, name).map(|_| key::bindings_to(id, false, name))?
         }
     };
     Refusal::unless_at_most("cursor", cursor.len(), KEY_BYTES_MAX / 2, "bytes")?;

@@ -39,13 +39,16 @@ pub enum Warning {
 
 /// The warnings for a queue. The search for cycles reads at most [`PEEK_ROWS_MAX`] rules.
 pub fn warnings(store: &impl Read, namespace: &str, queue: &str) -> Result<Vec<Warning>, ReadError> {
-    let id = lookup::queue(store, namespace, queue)?;
+    let (id, _) = lookup::whole_queue(store, namespace, queue)?;
     let (mut found, mut owners, mut left) = (BTreeSet::new(), Owners::default(), PEEK_ROWS_MAX);
     for rule in rules(store, &key::of_queue(Table::Forward, id), &mut left)? {
         for to in rule.rules.queues().collect::<BTreeSet<_>>() {
             let names = (rule.subscription.clone(), to.to_owned());
             if find(store, id.namespace, to)?.is_none() {
-                found.insert(Warning::NoTarget(names.0, names.1));
+                // Other partitions than the first leave such copies to that one.
+                if matches!(quorate_terms::partitions::split(namespace).1, None | Some(0)) {
+                    found.insert(Warning::NoTarget(names.0, names.1));
+                }
             } else if !owners.may_forward(store, rule.owner.as_ref(), (queue, to))? {
                 found.insert(Warning::RuleStopped(names.0, names.1));
             } else if leads_to(store, id.namespace, (to, queue), &mut left)? {
@@ -138,8 +141,7 @@ fn leads_to(
 }
 
 fn find(store: &impl Read, namespace: u32, name: &str) -> Result<Option<QueueId>, StoreError> {
-    let queue = row::get_u64(store, &key::queue_name(namespace, Name::stored(name)?))?;
-    Ok(queue.map(|queue| QueueId { namespace, queue }))
+    lookup::find_queue(store, namespace, Name::stored(name)?)
 }
 
 fn rules(store: &impl Read, all: &Key, left: &mut usize) -> Result<Vec<Forwarding>, StoreError> {

@@ -11,6 +11,7 @@ use crate::reply::Refusal;
 use crate::store::{Read, Store, StoreError};
 use crate::tables::row::{self, Forwarding, Unsent};
 use crate::tables::{Failures, QueueId, SubId, chunk, key};
+use crate::transit::Placing;
 use crate::tx::Tx;
 
 /// Whether a subscription of a queue can have these rules.
@@ -26,9 +27,10 @@ pub(crate) fn check(rules: &Forward, queue: &str) -> Result<(), Refusal> {
 }
 
 /// Refuses rules that name a queue which does not exist: mostly that is a slip. It may be deleted later.
-pub(crate) fn find(rows: &impl Read, namespace: u32, rules: &Forward) -> Result<(), Stop> {
-    for to in rules.queues() {
-        if rows.get(&key::queue_name(namespace, Name::queue("forward", to)?))?.is_none() {
+/// Only partition 0 has all queues, so the others take its word.
+pub(crate) fn find<S: Store>(tx: &Tx<'_, S>, namespace: u32, rules: &Forward) -> Result<(), Stop> {
+    for to in rules.queues().filter(|_| tx.placing != Placing::Arrived) {
+        if tx.rows.get(&key::queue_name(namespace, Name::queue("forward", to)?))?.is_none() {
             return Err(Refusal::UnknownQueue(to.into()).into());
         }
     }

@@ -7,6 +7,7 @@ mod outbox;
 mod ready;
 mod receipt;
 mod topology;
+mod transit;
 
 use std::ops::Deref;
 
@@ -22,6 +23,7 @@ pub(crate) use outbox::*;
 pub(crate) use ready::*;
 pub(crate) use receipt::*;
 pub(crate) use topology::*;
+pub(crate) use transit::*;
 
 // The longest keys are names under (namespace, queue).
 const _: () = assert!(1 + 4 + 8 + NAME_BYTES_MAX <= KEY_BYTES_MAX);

@@ -23,6 +23,7 @@ mod sub;
 pub(crate) mod time;
 mod topology;
 mod trace;
+mod transit;
 mod user;
 
 pub use failures::Failure;
@@ -44,7 +45,7 @@ pub enum Table {
     Meta = 1,
     /// Key: namespace. Value: `row::Namespace`, its counters and quotas. Absent while all are zero.
     Namespace = 2,
-    /// Key: namespace, name. Value: queue (u64).
+    /// Key: namespace, name. Value: queue (u64), and the number of its partitions (u32) if it has some.
     QueueName = 3,
     /// Key: namespace, queue. Value: `row::Queue`.
     Queue = 4,
@@ -215,4 +216,14 @@ pub enum Table {
     Status = 61,
     /// The namespaces in data shards. Key: name. Value: `command::Placement`.
     Placement = 62,
+    /// Outboxes to other partitions. Key: namespace, queue or 0, cargo (1 byte), hash of the queue's name
+    /// (u128), target (u32). Value: `row::Transit`. Absent while empty.
+    Transit = 63,
+    /// Their parcels, in order. Key: as in [`Table::Transit`], first number (u64). No value.
+    TransitOrder = 64,
+    /// Key: first number (u64). Value: `row::StoredParcel`.
+    Parcel = 65,
+    /// Key: namespace, queue or 0, source partition (u32), cargo (1 byte), 1 if for exchanges (1 byte).
+    /// Value: `row::Relayed`.
+    Relayed = 66,
 }

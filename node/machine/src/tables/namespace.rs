@@ -76,6 +76,12 @@ pub(crate) struct Namespace {
     /// The sum of `status_bytes` over its queues.
     #[prost(uint64, tag = "24")]
     pub status_bytes: u64,
+    /// Those of its queues that are partitioned.
+    #[prost(uint64, tag = "25")]
+    pub partitioned_queues: u64,
+    /// Transactions may use its KV beside the leases of queues with this many partitions.
+    #[prost(uint32, tag = "26")]
+    pub key_partitions: u32,
 }
 
 impl Namespace {

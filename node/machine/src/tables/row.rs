@@ -5,6 +5,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::command::{QueueSettings, ReadyLimit, Selector};
+use crate::reply::Span;
 use crate::store::{Read, StoreError};
 use crate::tables::Key;
 
@@ -19,6 +20,7 @@ pub use super::sub::Counts;
 pub(crate) use super::sub::Sub;
 pub(crate) use super::topology::{Options, OwnedBinding, OwnedExchange};
 pub(crate) use super::trace::{Event, Traced};
+pub(crate) use super::transit::{Partitioning, Relayed, StoredParcel, Transit};
 pub(crate) use super::user::{Access, Caller, Heir, Owner, User};
 
 /// See [`super::Table::Meta`]: the next id of each kind. Zero means that none was given out yet.
@@ -50,6 +52,8 @@ pub(crate) struct Ids {
     pub last_outbox: u64,
     #[prost(uint64, tag = "12")]
     pub last_shared: u64,
+    #[prost(uint64, tag = "13")]
+    pub last_relayed: u64,
 }
 
 /// See [`super::Table::Tombstone`].
@@ -169,6 +173,8 @@ pub(crate) struct Queue {
     /// How many such sets it has had.
     #[prost(uint32, tag = "28")]
     pub status_sets_used: u32,
+    #[prost(message, optional, tag = "29")]
+    pub partitioning: Option<Partitioning>,
 }
 
 /// Positions that were left out.
@@ -182,6 +188,15 @@ pub(crate) struct Skipped {
 }
 
 impl Queue {
+    /// 0 if it is not partitioned.
+    pub(crate) fn partitions(&self) -> u32 {
+        self.partitioning.as_ref().map_or(0, |row| row.count)
+    }
+
+    pub(crate) fn origin(&self) -> Option<u64> {
+        self.partitioning.as_ref().map(|row| row.origin)
+    }
+
     /// How many messages were published from a position on.
     pub(crate) fn published_from(&self, position: u64) -> u64 {
         let skipped = self.skipped.iter().map(|one| one.to.saturating_sub(one.from.max(position))).sum();
@@ -373,6 +388,9 @@ pub(crate) struct ProducerRun {
     pub first_position: u64,
     #[prost(uint64, tag = "3")]
     pub count: u64,
+    /// Set if the messages went to other partitions. They have no position then.
+    #[prost(message, optional, tag = "4")]
+    pub transit: Option<Span>,
 }
 
 /// Decodes the value of a row.
@@ -392,6 +410,19 @@ pub(crate) fn get_u64(rows: &impl Read, key: &Key) -> Result<Option<u64>, StoreE
 
 pub(crate) fn to_u64(value: &[u8]) -> Result<u64, StoreError> {
     value.try_into().map(u64::from_be_bytes).map_err(|_| StoreError("an id record is not 8 bytes".into()))
+}
+
+/// The queue and its partitions in a row of [`super::Table::QueueName`].
+pub(crate) fn to_queue_name(value: &[u8]) -> Result<(u64, u32), StoreError> {
+    match value.split_last_chunk().filter(|_| value.len() == 12) {
+        Some((queue, partitions)) => Ok((to_u64(queue)?, u32::from_be_bytes(*partitions))),
+        None => Ok((to_u64(value)?, 0)),
+    }
+}
+
+/// The reverse of [`to_queue_name`] for a partitioned queue.
+pub(crate) fn of_queue_name(queue: u64, partitions: u32) -> Bytes {
+    [&queue.to_be_bytes()[..], &partitions.to_be_bytes()].concat().into()
 }
 
 /// Reads a row that holds a subscription's id.

@@ -47,7 +47,7 @@ pub(crate) fn sync_catalogue(command: &SyncCatalogue) -> Result<(), Refusal> {
 }
 
 fn name(name: &str) -> Result<(), Refusal> {
-    if Name::of("name", name)? == Name::DEFAULT {
+    if Name::stored_namespace("name", name)? == Name::DEFAULT {
         return invalid("name", "the default namespace is always in shard 0");
     }
     Ok(())

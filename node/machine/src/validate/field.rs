@@ -14,7 +14,7 @@ pub(super) fn at_most(field: &'static str, given: u64, most: u64, unit: &'static
 }
 
 pub(super) fn namespace(name: &str) -> Result<(), Refusal> {
-    Name::or_default("namespace", name).map(drop)
+    Name::namespace("namespace", name).map(drop)
 }
 
 pub(crate) fn queue(namespace_name: &str, field: &'static str, name: &str) -> Result<(), Refusal> {

@@ -8,6 +8,7 @@ mod catalogue;
 mod content;
 mod field;
 mod messages;
+mod partition;
 mod sub_options;
 mod topology;
 mod transact;
@@ -18,6 +19,7 @@ pub use content::admit;
 pub(crate) use content::deliver_at;
 pub(crate) use field::{queue, sub};
 pub(crate) use messages::{publish, settle};
+pub(crate) use partition::{partition_queue, relay, trim_relayed};
 pub(crate) use sub_options::set_sub_options;
 pub(crate) use topology::{bind, declare_exchange, declare_queue};
 pub(crate) use transact::transact;
@@ -38,7 +40,7 @@ use crate::{routes, settings};
 use field::{at_most, invalid, namespace};
 
 pub(crate) fn put_namespace(command: &PutNamespace) -> Result<(), Refusal> {
-    if Name::of("name", &command.name)? == Name::DEFAULT && command.quotas.is_none() {
+    if Name::stored_namespace("name", &command.name)? == Name::DEFAULT && command.quotas.is_none() {
         return invalid("name", "the default namespace cannot be deleted");
     }
     Ok(())

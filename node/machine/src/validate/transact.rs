@@ -45,6 +45,9 @@ pub(crate) fn transact(command: &Transact) -> Result<(), Refusal> {
         }
         batch(&part.lengths, part.messages.len())?;
     }
+    for queue in command.routes.iter().flat_map(|route| &route.queues) {
+        Name::queue("routes", queue)?;
+    }
     command.put.iter().try_for_each(put)?;
     reports(command)
 }

@@ -214,11 +214,14 @@ impl Machine {
     }
 
     /// What an entry forwards, and what it hands out and does not get through with, after its commands.
-    fn ended(&self, clock_ms: u64, verbs: &[Op]) -> Result<Vec<Step>, String> {
+    /// `None` if it has room for everything, so that the model needs no hint.
+    fn ended(&self, clock_ms: u64, verbs: &[Op]) -> Result<Option<Vec<Step>>, String> {
         let mut store = self.store.clone();
         let applied = apply_within(&mut store, &encoded(self.version(), clock_ms, verbs), self.rows_max);
-        let steps = applied.map_err(|error| format!("the machine failed: {error}"))?.steps;
-        Ok(steps.into_iter().skip_while(|step| !is_of_end(step)).collect())
+        let applied = applied.map_err(|error| format!("the machine failed: {error}"))?;
+        // A storm of dead letters can use up even the whole budget.
+        let is_cut = self.rows_max < ENTRY_ROWS || applied.rows >= ENTRY_ROWS;
+        Ok(is_cut.then(|| applied.steps.into_iter().skip_while(|step| !is_of_end(step)).collect()))
     }
 
     /// Applies an entry and holds what comes of it against the model.
@@ -312,8 +315,8 @@ fn run(entries: Vec<Entry>, mut machine: Option<Machine>, tally: &mut Tally) -> 
                 return Err(failed(format!("{step:?} is of no command in {verbs:?}")));
             }
         }
-        if let Some(machine) = machine.as_ref().filter(|machine| machine.rows_max < ENTRY_ROWS) {
-            naive.told = Some(machine.ended(clock_ms, &verbs).map_err(failed)?);
+        if let Some(machine) = &machine {
+            naive.told = machine.ended(clock_ms, &verbs).map_err(failed)?;
         }
         naive.end();
         naive.told = None;
@@ -411,7 +414,10 @@ fn random_search_covers_every_case() {
         .filter(|(case, times)| *times < if subs::GOES_ON.contains(case) { 3 } else { 20 })
         .collect();
     assert!(rare.is_empty(), "{rare:?} of {tally:#?}");
-    let missing: Vec<_> = Op::ALL.iter().filter(|(_, name)| !tally.contains_key(name)).collect();
+    // These need several shards. `suite/partitions/random.rs` draws them for its own model.
+    let elsewhere = ["PartitionQueue", "Relay", "TrimRelayed"];
+    let is_drawn = |name: &&str| tally.contains_key(name) || elsewhere.contains(name);
+    let missing: Vec<_> = Op::ALL.iter().filter(|(_, name)| !is_drawn(name)).collect();
     assert!(
         missing.is_empty(),
         "the model draws none of these, so it holds nothing against them: {missing:?}"

@@ -250,6 +250,7 @@ impl Transacting {
         Op::Transact(Transact {
             tolerance: 0,
             reports: Vec::new(),
+            routes: Vec::new(),
             namespace: namespace(),
             producer,
             epoch,

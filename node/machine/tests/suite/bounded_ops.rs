@@ -223,6 +223,19 @@ fn no_operation_touches_more_rows_than_the_entry_limit() {
     assert!(most > ENTRY_ROWS, "it was not much: {most}");
 }
 
+const ON_PARTITIONS: [&str; 3] = ["PartitionQueue", "Relay", "TrimRelayed"];
+
+#[test]
+fn no_operation_on_partitions_touches_more_rows_than_the_entry_limit() {
+    let mut met = BTreeSet::new();
+    crate::partitions::largest::apply_all(|name, op, rows| {
+        println!("{name}: {rows} rows");
+        assert!(rows <= ROWS_MAX, "{name}: {rows} rows");
+        met.insert(op);
+    });
+    assert!(ON_PARTITIONS.iter().all(|op| met.contains(op)));
+}
+
 /// These change a few rows of their own, whatever the queues hold. What follows from them is left to ticks.
 const FEW_ROWS: [&str; 18] = [
     "PutLayout",
@@ -250,7 +263,8 @@ fn every_operation_has_a_worst_case_test_or_touches_few_rows() {
     let cases = cases(&world(4096, 0)).into_iter().map(|(_, op)| op).chain([Op::Tick(Tick {})]);
     // See `exchanges.rs`.
     let with_bindings = ["Bind", "RemoveExchange", "RemoveQueue"];
-    let known: BTreeSet<&str> = cases.map(|op| op.name()).chain(FEW_ROWS).chain(with_bindings).collect();
+    let elsewhere = with_bindings.into_iter().chain(ON_PARTITIONS);
+    let known: BTreeSet<&str> = cases.map(|op| op.name()).chain(FEW_ROWS).chain(elsewhere).collect();
     let missing: Vec<_> = Op::ALL.iter().filter(|(_, name)| !known.contains(name)).collect();
     assert!(
         missing.is_empty(),

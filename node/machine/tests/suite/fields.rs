@@ -82,6 +82,7 @@ fn fields_of_each_format_version_match_the_recorded_list() {
             "src/tables/receipt.rs",
             "src/tables/sub.rs",
             "src/tables/topology.rs",
+            "src/tables/transit.rs",
             "src/tables/consumer.rs",
             "src/reply.rs",
             "src/message.rs",

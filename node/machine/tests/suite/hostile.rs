@@ -2,6 +2,7 @@
 //! nothing (guarantee P11).
 
 use crate::common::{Got, World, attach, holder, publish, range};
+use crate::partitions;
 use bytes::Bytes;
 use proptest::prelude::*;
 use prost::Message as _;
@@ -39,6 +40,7 @@ fn lived_in() -> World {
     };
     world.create("late", Order::None).expect("the name is free");
     world.one(Op::Publish(later)).expect("the queue is there");
+    world.one(partitions::add_partition(1)).expect("the name is free");
     world.attach(1, 4);
     let got = world.got();
     world.settle_one(got[1], Outcome::Retry);
@@ -131,8 +133,12 @@ fn valid() -> Vec<Op> {
         Op::DeleteQueue(DeleteQueue { namespace: "default".into(), name: "strict".into() }),
         Op::Tick(Tick {}),
     ];
-    let newer = [crate::status::everything_new(1), crate::exchanges::everything_new()].concat();
-    [all, newer, administrative(), crate::catalogue::everything_new()].concat()
+    [all, newer(), administrative(), crate::catalogue::everything_new()].concat()
+}
+
+fn newer() -> Vec<Op> {
+    let statuses = crate::status::everything_new(1);
+    [statuses, crate::exchanges::everything_new(), partitions::everything_new()].concat()
 }
 
 /// What clients do not work with, but run the cluster.

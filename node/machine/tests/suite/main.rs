@@ -31,6 +31,7 @@ mod outbox_classes;
 mod outbox_load;
 mod owners;
 mod parked;
+mod partitions;
 mod poison_messages;
 mod queue_deletion;
 mod queue_options;

@@ -69,6 +69,8 @@ pub struct Directory(Arc<Inner>);
 struct Inner {
     setup: Setup,
     links: Links,
+    /// For relays between partitions, which must not delay reports.
+    relay_links: Links,
     /// The node's identity in shard 0, which is its identity in the cluster.
     me: OnceLock<Me>,
     replicas: RwLock<BTreeMap<ShardId, Shard>>,
@@ -97,6 +99,7 @@ impl Directory {
     pub fn new(setup: Setup) -> Self {
         Self(Arc::new(Inner {
             links: Links::new(setup.transport.clone()),
+            relay_links: Links::new(setup.transport.clone()),
             setup,
             me: OnceLock::new(),
             replicas: RwLock::default(),

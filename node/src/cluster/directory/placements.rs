@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use quorate_machine::command::{ClosePlacement, Floor, Layout, Op, Placement, ShardEntry};
 use quorate_machine::read::{self, ReadError};
 use quorate_machine::store::Read;
-use quorate_raft::directory::NamespaceUsage;
+use quorate_raft::directory::{NamespaceUsage, RelayResponse};
 use tokio::time::timeout;
 
 use super::edit::propose;
@@ -97,10 +98,24 @@ impl Directory {
         Some(())
     }
 
-    /// A data shard's part of a backup, from its leader, which is another node.
-    pub async fn backup_of(&self, id: ShardId) -> Result<BoxStream<'static, Result<Bytes, String>>, String> {
+    /// A shard's part of a backup, from its leader, which is another node. A step of `false` is a keepalive.
+    pub async fn backup_of(
+        &self,
+        id: ShardId,
+        steps: BoxStream<'static, bool>,
+    ) -> Result<BoxStream<'static, Result<Bytes, String>>, String> {
         let leader = self.find_host(id).await.filter(|host| host.leads).ok_or("it has no leader")?;
-        self.0.links.backup(&leader.peer_addr, self.request(id, Vec::new())).await
+        let (step, keepalive) = (self.request(id, Vec::new()), self.request(id, vec![String::new()]));
+        let request = move |is_step| if is_step { step.clone() } else { keepalive.clone() };
+        let requests = futures::stream::iter([true]).chain(steps).map(request);
+        self.0.links.backup(&leader.peer_addr, requests.boxed()).await
+    }
+
+    /// Hands an encoded relay command to a shard's leader, which is another node.
+    pub async fn relay(&self, id: ShardId, command: Bytes, is_probe: bool) -> Result<RelayResponse, String> {
+        let leader = self.find_host(id).await.filter(|host| host.leads);
+        let leader = leader.ok_or_else(|| format!("shard {id} has no leader"))?;
+        self.0.relay_links.relay(&leader.peer_addr, self.cluster_id(), (command, is_probe)).await
     }
 }
 
@@ -118,6 +133,7 @@ fn usage_of(state: &impl Read, name: &str) -> Result<NamespaceUsage, ReadError> 
             kv_bytes: info.kv_bytes,
             idempotency_keys: info.idempotency_keys,
             bytes: info.bytes,
+            in_transit: read::outboxes(state, Some(name))?.iter().map(|outbox| outbox.messages).sum(),
             ..known
         }),
         Err(ReadError::Refused(_)) => {

@@ -27,6 +27,7 @@ pub fn message_out(stored: Bytes) -> Result<v1::Message, Failure> {
         deliver_at_ms: message.deliver_at_ms,
         ttl_ms: message.ttl_ms,
         priority: message.priority,
+        partition: message.partition,
     })
 }
 
@@ -82,9 +83,9 @@ fn not_settled_out(not_settled: NotSettled) -> v1::SettleRefused {
 }
 
 /// An open producer session.
-pub fn opened_out(opened: ProducerOpened) -> v1::ProducerOpened {
+pub fn opened_out(opened: ProducerOpened, partitions: u32) -> v1::ProducerOpened {
     let ProducerOpened { producer, epoch, last_seq } = opened;
-    v1::ProducerOpened { epoch, last_seq, producer }
+    v1::ProducerOpened { epoch, last_seq, producer, partitions }
 }
 
 /// Positions of published messages.
@@ -93,6 +94,15 @@ pub fn positions_out(runs: Vec<PositionRun>) -> Vec<v1::PositionRun> {
         let PositionRun { first_position, count, duplicate } = run;
         v1::PositionRun { first_position, count, duplicate }
     };
+    if runs.iter().any(|run| run.first_position == 0) {
+        // Clients count up from a run's first position.
+        let (relayed, mut all) = (|run: &PositionRun| run.first_position == 0, Vec::new());
+        for run in runs {
+            let (times, count) = if relayed(&run) { (run.count, 1) } else { (1, run.count) };
+            all.extend((0..times).map(|_| out(PositionRun { count, ..run })));
+        }
+        return all;
+    }
     runs.into_iter().map(out).collect()
 }
 

@@ -2,9 +2,12 @@
 
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
+use prost::Message as _;
+use quorate_machine::command::Relay;
+use quorate_machine::limits::ENTRY_BYTES_MAX;
 use quorate_proto::peer::v1 as wire;
 use quorate_proto::peer::v1::directory_server::{Directory as Rpc, DirectoryServer};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 use crate::service::Service;
 use crate::service::describe::Describe as _;
@@ -13,10 +16,13 @@ use crate::service::layout::Directory;
 /// The most of the catalogue in one response.
 const PART_BYTES: usize = 1 << 20;
 
+/// How long a stream may stay without its first request.
+const FIRST_WITHIN: std::time::Duration = std::time::Duration::from_secs(5);
+
 pub(crate) struct Api(Service);
 
 pub(crate) fn server(service: Service) -> DirectoryServer<Api> {
-    DirectoryServer::new(Api(service))
+    DirectoryServer::new(Api(service)).max_decoding_message_size(ENTRY_BYTES_MAX)
 }
 
 impl Api {
@@ -84,14 +90,30 @@ impl Rpc for Api {
         Ok(Response::new(wire::UsageResponse { namespaces }))
     }
 
+    async fn relay(
+        &self,
+        request: Request<wire::RelayRequest>,
+    ) -> Result<Response<wire::RelayResponse>, Status> {
+        let wire::RelayRequest { cluster_id, command, is_probe } = request.into_inner();
+        self.directory(&cluster_id)?;
+        let command = Relay::decode(command).map_err(|e| Status::invalid_argument(e.to_string()))?;
+        let stopping = self.0.until_stopping();
+        let answer = stopping.run_until_cancelled(self.0.take_relay(command, is_probe)).await;
+        let answer = answer.ok_or_else(|| Status::unavailable("this node is stopping"))?;
+        answer.map(Response::new).map_err(|e| Status::failed_precondition(e.describe().message))
+    }
+
     async fn backup(
         &self,
-        request: Request<wire::ShardRequest>,
+        request: Request<Streaming<wire::ShardRequest>>,
     ) -> Result<Response<Self::BackupStream>, Status> {
-        let wire::ShardRequest { cluster_id, shard, .. } = request.into_inner();
+        let mut requests = request.into_inner();
+        let first = tokio::time::timeout(FIRST_WITHIN, requests.message()).await.unwrap_or(Ok(None));
+        let wire::ShardRequest { cluster_id, shard, .. } = first?.unwrap_or_default();
         self.directory(&cluster_id)?;
+        let steps = tokio_stream::StreamExt::map_while(requests, |next| Some(next.ok()?.names.is_empty()));
         let failed = |e: crate::service::error::QueryError| Status::unavailable(e.describe().message);
-        let pieces = self.0.backup_part(shard).map_err(failed)?;
+        let pieces = self.0.backup_part(shard, steps).map_err(failed)?;
         Ok(Response::new(
             pieces.map(move |data| Ok(wire::BackupPart { data: data.map_err(failed)? })).boxed(),
         ))

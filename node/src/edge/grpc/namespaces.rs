@@ -37,6 +37,17 @@ impl Namespaces for Api {
         Ok(Response::new(v1::UpdateNamespaceResponse { revision: updated.map_err(Failure::from)? }))
     }
 
+    async fn add_partitions(
+        &self,
+        request: Request<v1::AddPartitionsRequest>,
+    ) -> Result<Response<v1::AddPartitionsResponse>, Status> {
+        let who = credentials(&request);
+        let v1::AddPartitionsRequest { name, partitions, shards } = request.into_inner();
+        let context = self.admit(&who, String::new()).await?;
+        let added = self.0.add_partitions(&context, &name, partitions, shards).await;
+        Ok(Response::new(v1::AddPartitionsResponse { partitions: added.map_err(Failure::from)? }))
+    }
+
     async fn delete(
         &self,
         request: Request<v1::DeleteNamespaceRequest>,
@@ -67,8 +78,7 @@ impl Namespaces for Api {
         let who = credentials(&request);
         let v1::ShowNamespaceRequest { name } = request.into_inner();
         let context = self.admit(&who, name).await?;
-        let info = self.0.namespace(&context).await.map_err(Failure::from)?;
-        let namespace = Some(namespace_out(Listed { info, shard: context.shard(), is_available: true }));
+        let namespace = Some(namespace_out(self.0.listed_namespace(&context).await.map_err(Failure::from)?));
         Ok(Response::new(v1::ShowNamespaceResponse { namespace }))
     }
 
@@ -106,7 +116,7 @@ fn quotas_in(quotas: Option<v1::Quotas>) -> NewQuotas {
     NewQuotas { others, keys, idempotency_keys }
 }
 
-fn namespace_out(Listed { info, shard, is_available }: Listed) -> v1::Namespace {
+fn namespace_out(Listed { info, shard, is_available, partition_shards, .. }: Listed) -> v1::Namespace {
     let NamespaceInfo {
         name,
         revision,
@@ -143,5 +153,6 @@ fn namespace_out(Listed { info, shard, is_available }: Listed) -> v1::Namespace 
         idempotency_keys,
         shard,
         unavailable: !is_available,
+        partition_shards,
     }
 }

@@ -29,15 +29,15 @@ impl Producer for Api {
         let Some(Req::Open(open)) = stream.message().await?.and_then(|r| r.request) else {
             return Err(Failure::invalid("the first request of a publish stream must be `open`").into());
         };
-        let (context, open) = (self.admit(&who, open.namespace.clone()).await?, open_in(open));
+        let (context, queue) = (self.admit(&who, open.namespace.clone()).await?, open.queue.clone());
         let share = self.share(&context, connection)?;
         let batches = requests(stream, |request: v1::PublishRequest| match request.request {
             Some(Req::Batch(batch)) => Ok(batch_in(batch)),
             Some(Req::Open(_)) | None => Err(Failure::invalid("only `batch` requests may follow `open`")),
         });
-        let produced = self.0.produce(&context, open, batches).await;
+        let produced = self.0.produce(&context, open_in(open), batches).await;
         let (opened, answers) = produced.map_err(Failure::from)?;
-        let opened = Ok(Res::Opened(convert::opened_out(opened)));
+        let opened = Ok(Res::Opened(convert::opened_out(opened, self.0.partitions_hint(&context, &queue))));
         let answers = answers.map(|answer| answer.map(answer_out).map_err(|e| Failure::from(e).into()));
         let responses = futures::stream::once(std::future::ready(opened)).chain(answers);
         let wrapped = responses.map(move |response| {

@@ -41,8 +41,9 @@ impl Queues for Api {
         let who = credentials(&request);
         let request = request.into_inner();
         let context = self.admit(&who, request.namespace.clone()).await?;
-        let command = create_in(request)?;
-        let (queue, created) = self.0.create_queue(&context, command).await.map_err(Failure::from)?;
+        let (partitions, command) = (request.partitions, create_in(request)?);
+        let created = self.0.create_partitioned_queue(&context, command, partitions).await;
+        let (queue, created) = created.map_err(Failure::from)?;
         Ok(Response::new(v1::CreateQueueResponse { queue: Some(queue_out(queue)), created }))
     }
 
@@ -102,6 +103,17 @@ impl Queues for Api {
         Ok(Response::new(v1::UpdateQueueResponse { revision }))
     }
 
+    async fn repartition(
+        &self,
+        request: Request<v1::RepartitionRequest>,
+    ) -> Result<Response<v1::RepartitionResponse>, Status> {
+        let who = credentials(&request);
+        let v1::RepartitionRequest { namespace, name, partitions, remap_keys } = request.into_inner();
+        let context = self.admit(&who, namespace).await?;
+        self.0.repartition(&context, name, partitions, remap_keys).await.map_err(Failure::from)?;
+        Ok(Response::new(v1::RepartitionResponse {}))
+    }
+
     async fn purge(
         &self,
         request: Request<v1::PurgeQueueRequest>,
@@ -143,7 +155,8 @@ impl Queues for Api {
         let context = self.admit(&who, namespace).await?;
         let found = self.0.stat(&context, &queue, subscription).await.map_err(Failure::from)?;
         let (stat, applied_index) = found;
-        Ok(Response::new(stat_out(&stat, applied_index)))
+        let in_transit = self.0.in_transit(&context, &queue).await.map_err(Failure::from)?;
+        Ok(Response::new(v1::StatResponse { in_transit, ..stat_out(&stat, applied_index) }))
     }
 
     async fn message_status(
@@ -204,6 +217,7 @@ pub(super) fn queue_out(queue: QueueInfo) -> v1::Queue {
         created_at_ms: queue.created_at_ms,
         settings: Some(settings::queue_out(&queue.queue, queue.routes)),
         revision: queue.revision,
+        partitions: queue.partitions,
         stat: queue.stat.map(|stat| stat_out(&stat, 0)),
     }
 }
@@ -231,6 +245,7 @@ pub(super) fn stat_out(stat: &Stat, applied_index: u64) -> v1::StatResponse {
         not_forwarded: stat.counts.not_forwarded,
         acknowledged: stat.counts.acknowledged,
         failed: stat.counts.failed,
+        in_transit: 0,
     }
 }
 

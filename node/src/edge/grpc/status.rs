@@ -144,7 +144,7 @@ fn code(reason: Reason) -> Code {
         }
         Reason::Unauthenticated => Code::Unauthenticated,
         Reason::PermissionDenied => Code::PermissionDenied,
-        Reason::Unknown => Code::Unknown,
+        Reason::Unknown | Reason::InTransit => Code::Unknown,
         Reason::Invalid => Code::InvalidArgument,
         Reason::UnknownNamespace
         | Reason::UnknownQueue
@@ -178,6 +178,9 @@ fn code(reason: Reason) -> Code {
         | Reason::VersionNotRead
         | Reason::WrongShard
         | Reason::ClientTooOld
+        | Reason::PartitionRequired
+        | Reason::CrossPartition
+        | Reason::TooFewPartitions
         | Reason::MemberUnfit => Code::FailedPrecondition,
         Reason::ShardsLagging => Code::DeadlineExceeded,
         Reason::OutOfRange => Code::OutOfRange,
@@ -247,6 +250,9 @@ mod tests {
             Refusal::UserExists(name()),
             Refusal::UnknownToken(name()),
             Refusal::LastAdmin,
+            Refusal::PartitionRequired { queue: name(), partitions: 2 },
+            Refusal::CrossPartition { queue: name(), partitions: 2, keys: 3 },
+            Refusal::TooFewPartitions(2),
             Refusal::AccessChanged,
         ]
     }
@@ -256,7 +262,7 @@ mod tests {
         let short = Shortage { nodes: vec![Short { name: name(), report: Report::default() }], voters: 3 };
         let room = FreeSpace { free_bytes: 1, reserve_bytes: 2, bound: Bound::Volume, waiting: false };
         let denied = Denied { user: name(), permission: "peek", resource: "queue", name: name() };
-        let others: [&dyn Describe; 25] = [
+        let others: [&dyn Describe; 26] = [
             &AdmitError::Unauthenticated(Unauthenticated::Missing),
             &AdmitError::Unauthenticated(Unauthenticated::Wrong),
             &denied,
@@ -266,6 +272,7 @@ mod tests {
             &Unavailable::ShuttingDown,
             &Unavailable::WrongShard(1),
             &Unavailable::ClientTooOld(1),
+            &crate::service::error::CommandError::InTransit("partition 1 has not taken it yet".into()),
             &Unavailable::UnknownShard(1),
             &Unavailable::ShardDown(1),
             &Unavailable::CatalogueOutdated,

@@ -23,6 +23,9 @@ impl Topology for Api {
         let v1::DeclareQueueRequest { queue, options, replace } = request.into_inner();
         let context =
             self.admit(&who, queue.as_ref().map(|queue| queue.namespace.clone()).unwrap_or_default()).await?;
+        if queue.as_ref().is_some_and(|queue| queue.partitions > 1) {
+            return Err(Failure::invalid("partitions: create a partitioned queue with Queues.Create").into());
+        }
         let command = DeclareQueue {
             create: create_in(queue.unwrap_or_default())?,
             options: options_in(options.unwrap_or_default()),

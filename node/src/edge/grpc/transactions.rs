@@ -25,8 +25,9 @@ impl Transactions for Api {
         let who = credentials(&request);
         let open = request.into_inner();
         let context = self.admit(&who, open.namespace.clone()).await?;
+        let queue = open.queue.clone();
         let opened = self.0.open_producer(&context, open_in(open)).await.map_err(Failure::from)?;
-        Ok(Response::new(convert::opened_out(opened)))
+        Ok(Response::new(convert::opened_out(opened, self.0.partitions_hint(&context, &queue))))
     }
 
     async fn transact(
@@ -141,7 +142,7 @@ fn put_in(put: v1::Put) -> Put {
 }
 
 fn transacted_out(done: Transacted) -> v1::TransactResponse {
-    let Transacted { published, versions, duplicate, unroutable, rejected, fan_out: _ } = done;
+    let Transacted { published, versions, duplicate, unroutable, rejected, fan_out: _, transit: _ } = done;
     let placed = |placed: Placed| v1::Placed {
         queue: placed.queue,
         positions: convert::positions_out(placed.positions),

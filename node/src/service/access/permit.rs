@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use quorate_machine::command::{
-    Access, Condition, DeclareQueue, Forward, Op, Permission, PublishTo, Require, Subject, Transact,
+    Access, Condition, DeclareQueue, Forward, Op, PartitionQueue, Permission, PublishTo, Require, Subject,
+    Transact,
 };
 use quorate_machine::message::Message;
 use quorate_terms::routing::{AMQP_POLICIES_KEY, AMQP_REPLY_TO};
@@ -114,7 +115,9 @@ impl Principal {
         let forward =
             |source: &str, rules: &Forward| rules.queues().try_for_each(|to| pass(source, Some(to)));
         match op {
-            Op::CreateQueue(one) => routes(&one.routes).and_then(|()| forward(&one.name, &one.forward)),
+            Op::CreateQueue(one) | Op::PartitionQueue(PartitionQueue { create: one, .. }) => {
+                routes(&one.routes).and_then(|()| forward(&one.name, &one.forward))
+            }
             Op::DeclareQueue(DeclareQueue { create, options, .. }) => {
                 routes(&create.routes).and_then(|()| forward(&create.name, &create.forward))?;
                 options.dead_letter.iter().try_for_each(|to| {

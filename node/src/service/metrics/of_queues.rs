@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_machine::command::QueueSettings;
 use quorate_machine::limits::PAGE_MAX;
 use quorate_machine::read::{self, NamespaceInfo, ReadError, Stat};
+use quorate_terms::partitions::{bind, split};
 use tokio::time::Instant;
 
 use super::samples::Samples;
@@ -20,7 +21,7 @@ const GOOD_FOR: Duration = Duration::from_secs(1);
 
 /// How a subscription stands.
 struct Standing {
-    labels: [String; 4],
+    labels: [String; 5],
     queue: QueueSettings,
     stat: Stat,
 }
@@ -82,7 +83,7 @@ impl Service {
     async fn gather_queues(&self, context: &Context) -> Result<Samples, QueryError> {
         let (mut found, mut after) = (Found::default(), String::new());
         loop {
-            let (namespaces, more) = self.stored_namespaces(context, &after, PAGE_MAX as usize).await?;
+            let (namespaces, more) = self.stored_namespaces(context, &after, PAGE_MAX as usize, true).await?;
             for namespace in &namespaces {
                 // One that was deleted since has no queues.
                 let _ = self.stand(&context.in_namespace(&namespace.name), &mut found).await;
@@ -96,22 +97,30 @@ impl Service {
             }
         }
         found.keep_longest(self.0.gathered.subscriptions_max);
-        Ok(found.tell(&context.shard().to_string()))
+        let (shard, (messages, blocked)) = (context.shard().to_string(), context.served()?.transit_totals()?);
+        let mut samples = found.tell(&shard);
+        samples.add(&m::TRANSIT, &[&shard], messages);
+        samples.add(&m::TRANSIT_BLOCKED, &[&shard], blocked.as_secs());
+        Ok(samples)
     }
 
     /// Looks at the queues of a namespace.
     async fn stand(&self, context: &Context, found: &mut Found) -> Result<(), QueryError> {
         let (mut after, most) = (String::new(), self.0.gathered.subscriptions_max);
-        let (of, namespace, shard) = (context.shard().to_string(), context.namespace(), self.shard(context)?);
+        let (of, shard) = (context.shard().to_string(), self.shard(context)?);
+        let (namespace, own) = split(context.namespace());
+        let (bound, own) = (bind(namespace, own.unwrap_or(0)), own.unwrap_or(0));
         loop {
             let ((queues, more), _) = self.queues(context, &after, 0).await?;
             for queue in &queues {
                 // It may have been deleted since.
-                for (subscription, stat) in stats(shard, namespace, &queue.name).unwrap_or_default() {
-                    let labels = [of.clone(), namespace.to_owned(), queue.name.clone(), subscription];
+                for (subscription, stat) in stats(shard, &bound, &queue.name).unwrap_or_default() {
+                    let partition = if queue.partitions > 0 { own.to_string() } else { String::new() };
+                    let labels =
+                        [of.clone(), namespace.to_owned(), queue.name.clone(), subscription, partition];
                     found.longest.push(Standing { labels, queue: queue.queue, stat });
                 }
-                found.queues += 1;
+                found.queues += u64::from(own == 0);
                 tokio::task::consume_budget().await;
             }
             if found.longest.len() > 2 * most {
@@ -150,6 +159,7 @@ impl Found {
         ];
         of_all.into_iter().for_each(|(metric, value)| samples.add(metric, &[shard], value));
         for one in &self.namespaces {
+            let (name, partition) = one.name.split_once('@').unwrap_or((&one.name, ""));
             let resources = [
                 ("keys", one.keys, one.quotas.keys_max()),
                 ("kv_bytes", one.kv_bytes, one.quotas.kv_bytes_max()),
@@ -159,14 +169,14 @@ impl Found {
             for (resource, used, limit) in
                 resources.into_iter().filter(|(_, used, limit)| used.min(limit) > &0)
             {
-                samples.add(&m::NAMESPACE_USED, &[shard, &one.name, resource], used);
-                samples.add(&m::NAMESPACE_LIMIT, &[shard, &one.name, resource], limit);
+                samples.add(&m::NAMESPACE_USED, &[shard, name, resource, partition], used);
+                samples.add(&m::NAMESPACE_LIMIT, &[shard, name, resource, partition], limit);
             }
         }
         self.longest.iter().for_each(|standing| standing.tell(&mut samples));
         let queues = self.longest.iter().map(|standing| {
-            let [shard, namespace, queue, _] = &standing.labels;
-            ([shard.as_str(), namespace, queue], standing)
+            let [shard, namespace, queue, _, partition] = &standing.labels;
+            ([shard.as_str(), namespace, queue, partition], standing)
         });
         for (labels, Standing { queue, stat, .. }) in queues.collect::<BTreeMap<_, _>>() {
             samples.add(&m::QUEUE_PUBLISHED, &labels, stat.published);

@@ -35,11 +35,13 @@ impl Metric {
     }
 }
 
+/// This label is left out where it is empty.
+pub const PARTITION: &str = "partition";
 const OF_SHARD: &[&str] = &["shard"];
 const OF_MEMBER: &[&str] = &["shard", "member", "role"];
-const OF_QUOTA: &[&str] = &["shard", "queue_namespace", "resource"];
-const OF_QUEUE: &[&str] = &["shard", "queue_namespace", "queue"];
-const OF_SUBSCRIPTION: &[&str] = &["shard", "queue_namespace", "queue", "subscription"];
+const OF_QUOTA: &[&str] = &["shard", "queue_namespace", "resource", PARTITION];
+const OF_QUEUE: &[&str] = &["shard", "queue_namespace", "queue", PARTITION];
+const OF_SUBSCRIPTION: &[&str] = &["shard", "queue_namespace", "queue", "subscription", PARTITION];
 
 macro_rules! metrics {
     ($($id:ident = $name:literal, $kind:ident, $unit:literal, $labels:expr, $help:literal;)*) => {
@@ -123,6 +125,8 @@ metrics! {
     OTHER_PARKED = "other_parked", Gauge, "", OF_SHARD, "Total parked messages of the subscriptions that have no series of their own. Leader only";
     NAMESPACE_USED = "namespace_used", Gauge, "", OF_QUOTA, "What a namespace uses of a limited resource: keys, kv_bytes, idempotency_keys or bytes; absent while 0. Leader only";
     NAMESPACE_LIMIT = "namespace_limit", Gauge, "", OF_QUOTA, "The namespace's limit on that resource. Leader only";
+    TRANSIT = "transit_messages", Gauge, "", OF_SHARD, "Messages and queue definitions that wait to be relayed to other partitions. Leader only";
+    TRANSIT_BLOCKED = "transit_blocked", Gauge, "seconds", OF_SHARD, "The longest time for which a partition has not taken what this shard relays to it. Leader only";
     QUEUE_PUBLISHED = "queue_published", Counter, "", OF_QUEUE, "Messages ever published under this queue name";
     QUEUE_PENDING_COPIES = "queue_pending_copies", Gauge, "", OF_QUEUE, "Dead letters and forwarded copies that wait for their targets";
     QUEUE_LENGTH_MAX = "queue_length_max", Gauge, "", OF_QUEUE, "The queue's limit on messages per subscription; absent if unlimited";

@@ -62,7 +62,7 @@ impl Service {
             None => drop(self.query(context, [Need::Nothing], |_| Ok(())).await?),
         }
         let is_wanted = |name: &Name| {
-            name.namespace == context.namespace()
+            name.namespace == context.stored_namespace()
                 && source.is_none_or(|source| source == (&name.queue, &name.subscription))
                 && context.permit(Need::Any(&name.queue)).is_ok()
         };
@@ -109,7 +109,7 @@ async fn read_counters(shard: &Shard) -> Result<Vec<(Arc<Name>, Counters)>, Read
     loop {
         let (namespaces, more) = read::namespaces(&shard.state().read(), &after, 0)?;
         for namespace in namespaces.iter().filter(|namespace| namespace.queues > 0) {
-            let add = |QueueSummary { name: queue, subs }| {
+            let add = |QueueSummary { name: queue, subs, .. }| {
                 for sub in subs {
                     let (namespace, queue) = (namespace.name.clone(), queue.clone());
                     let name = Name { namespace, queue, subscription: sub.name };

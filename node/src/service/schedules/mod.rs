@@ -88,6 +88,10 @@ impl Service {
     ) -> Result<Schedule, CommandError> {
         let Schedule { name, cron, time_zone, queue, message, skip_missed, .. } = schedule;
         check_name("name", &name)?;
+        if context.namespace().contains('@') {
+            let problem = "schedules belong to the whole namespace, so the request must not name one".into();
+            return Err(Refusal::Invalid { field: "partition", problem }.into());
+        }
         quorate_machine::check_queue_name("queue", &queue)?;
         check_message(&message)?;
         let timetable = Timetable::parse(&cron, &time_zone)?;

@@ -33,6 +33,7 @@ pub struct Hub {
     consumers: Mutex<BTreeMap<u64, Known>>,
     watches: Arc<Watches>,
     pub(super) queue_watches: Arc<Watches>,
+    transit: tokio::sync::watch::Sender<()>,
 }
 
 struct Known {
@@ -127,6 +128,11 @@ impl Hub {
         self.consumers.lock().get(&consumer).is_some_and(|k| k.generation == generation)
     }
 
+    /// Sees every change of the outboxes to other partitions from now on.
+    pub fn transit_changes(&self) -> tokio::sync::watch::Receiver<()> {
+        self.transit.subscribe()
+    }
+
     /// Carries an effect on. Only a leader keeps an eye on sessions that have no stream yet: what others do
     /// not hear of, they find in the state when they lead.
     pub(super) fn tell(&self, effect: Effect, leading: bool) {
@@ -143,6 +149,7 @@ impl Hub {
             Effect::KvChanged { key, .. } | Effect::StatusChanged { id: key } => {
                 return self.watches.tell(key);
             }
+            Effect::InTransit => return self.transit.send_replace(()),
         };
         let mut consumers = self.consumers.lock();
         let Some(known) = consumers.get_mut(&consumer) else { return };

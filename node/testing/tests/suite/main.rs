@@ -2,5 +2,6 @@
 
 mod cluster;
 mod consumers;
+mod partitioned;
 mod reservation;
 mod schedules;

@@ -8,7 +8,7 @@ use quorate_machine::Versions;
 
 use super::{SLOW, add_tenant, audit, hosts, layout, place, replica, secure, separate, settle, unless, work};
 use crate::disk::Loss;
-use crate::drills::harness::{OPERATOR, Outcome, Shape, Stage, ms};
+use crate::drills::harness::{LOAD, OPERATOR, Outcome, Shape, Stage, ms};
 use crate::world::{DiskSpeed, GUEST, NEXT, Seeded, token_of};
 
 pub(in crate::drills) const SHAPE: Shape =
@@ -186,7 +186,7 @@ fn serve_without_shard_0(stage: &mut Stage) -> Outcome {
         stage.world.crash(node, Loss::Unsynced);
     }
     // A new client has to find the shard, and to authenticate.
-    stage.world.start_client(OPERATOR + 1);
+    stage.world.start_client(LOAD);
     work(stage)?;
     work(stage)?;
     stage.kept_down.clear();

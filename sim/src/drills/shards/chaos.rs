@@ -1,10 +1,13 @@
 //! Random faults while shards are created, moved and repaired, and nodes come and go.
 //!
-//! The seed chooses 3 to 7 nodes and 1 to 3 data shards. Every third seed begins on format version 5.
+//! The seed chooses 3 to 7 nodes, 1 to 3 namespaces in data shards, and one or two more shards for the
+//! partitioned queues. Every third seed begins on format version 5. Each takes a backup between its last
+//! faults, and a third of them restore it at the end.
 
 use quorate_client::{NewUser, Reason};
 use quorate_machine::Versions;
 
+use super::partitions::Workload;
 use super::{NAMES, add_tenant, audit, hosts, index_of, layout, replica, secure, separate, settle, unless};
 use crate::disk::Loss;
 use crate::drills::harness::{NODES, Outcome, Shape, Stage, ms};
@@ -24,20 +27,42 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     upgrade(stage)?;
     stage.kept_down.retain(|_| stage.rng.percent(50));
     let tenants = stage.rng.between(1, NAMES.len() as u64) as usize;
+    fail_power_soon(stage);
+    let first = add_tenant(stage)?.name;
+    fail_power_soon(stage);
+    let (namespace, shards) = (*stage.rng.pick(&["default", first]), if tenants == 1 { 3 } else { 2 });
+    let workload = Workload::start(stage, namespace, shards, ms(800))?;
+    let (backup_round, mut backup) = (stage.rng.between(ROUNDS - 4, ROUNDS - 1), None);
     for round in 0..ROUNDS {
-        if stage.tenants.len() < tenants && (round == 0 || stage.rng.percent(50)) {
-            let node = any_node(stage);
-            stage.fail_power_within(node, 60);
+        if stage.tenants.len() < tenants && backup.is_none() && stage.rng.percent(50) {
+            fail_power_soon(stage);
             add_tenant(stage)?;
         }
         change(stage, round)?;
         let pause = ms(stage.rng.below(400));
         stage.wait(pause)?;
+        if round == backup_round {
+            backup = Some(workload.back_up(stage)?);
+        }
+        if stage.rng.percent(40) {
+            workload.change_a_definition();
+        }
         fault(stage)?;
     }
     // A node that was out when its replicas were replaced comes back with the old ones.
     stage.kept_down.retain(|node| layout_lacks(&stage.world, *node));
+    settle(stage)?;
+    workload.go_on(stage)?;
+    workload.audit(stage)?;
+    audit(stage)?;
+    let Some(backup) = backup.filter(|_| stage.rng.percent(33)) else { return Ok(()) };
+    workload.restore(stage, &backup)?;
     audit(stage)
+}
+
+fn fail_power_soon(stage: &mut Stage) {
+    let node = any_node(stage);
+    stage.fail_power_within(node, 60);
 }
 
 fn layout_lacks(world: &crate::world::World, node: usize) -> bool {
@@ -71,8 +96,9 @@ fn any_node(stage: &mut Stage) -> usize {
 
 /// Something that an operator does. Most of it goes on during the next fault.
 fn change(stage: &mut Stage, round: u64) -> Outcome {
-    let (node, nth) = (any_node(stage), stage.rng.below(stage.tenants.len() as u64) as usize);
-    let (name, shard) = (stage.world.nodes[node].name(), stage.tenants[nth].shard);
+    // No node may be running, and then the layout is empty.
+    let (node, shards) = (any_node(stage), layout(stage).shards.len().max(1));
+    let (name, shard) = (stage.world.nodes[node].name(), stage.rng.between(1, shards as u64) as u32);
     match stage.rng.below(6) {
         0 | 1 => {
             let from =

@@ -26,7 +26,9 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     recover_from(stage, &Vec::from_iter((0..3).filter(|node| *node != survivor)))?;
     add_tenant(stage)?;
     settle(stage)?;
-    restore_all(stage)?;
+    let backup = back_up(stage)?;
+    work(stage)?;
+    restore_all(stage, &backup)?;
     audit(stage)
 }
 
@@ -65,11 +67,16 @@ fn recover_from(stage: &mut Stage, lost: &[usize]) -> Outcome {
     Ok(())
 }
 
-fn restore_all(stage: &mut Stage) -> Outcome {
+/// A backup of all shards, with the orders that each tenant had published and settled before it.
+pub(super) struct Backup(restore::Kept, Vec<(u64, u64)>);
+
+pub(super) fn back_up(stage: &mut Stage) -> Outcome<Backup> {
     let counts = |books: &Books| (books.published.get(), books.settled.get());
     let before: Vec<_> = stage.tenants.iter().map(|tenant| counts(&tenant.books)).collect();
-    let backup = restore::back_up(stage)?;
-    work(stage)?;
+    Ok(Backup(restore::back_up(stage)?, before))
+}
+
+pub(super) fn restore_all(stage: &mut Stage, Backup(backup, before): &Backup) -> Outcome {
     stage.invariants = None;
     for node in 0..stage.world.nodes.len() {
         stage.kept_down.insert(node);
@@ -78,10 +85,11 @@ fn restore_all(stage: &mut Stage) -> Outcome {
     // Answers that were on their way arrive.
     stage.wait(ms(100))?;
     for (Tenant { books, .. }, (published, settled)) in stage.tenants.iter().zip(before) {
-        books.published.set(published);
-        books.settled.set(settled);
+        books.published.set(*published);
+        books.settled.set(*settled);
+        books.is_closed.set(false);
     }
-    restore::from(stage, &backup)?;
+    restore::from(stage, backup)?;
     stage.invariants = Some(Invariants::default());
     Ok(())
 }

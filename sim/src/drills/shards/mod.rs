@@ -2,12 +2,13 @@
 //! replicas at every step.
 //!
 //! `chaos` applies random faults and moves, `catalogue` scripts the cases in which a copy of the catalogue
-//! matters, and `loss` covers backup, restore and recovery.
+//! matters, `loss` covers backup, restore and recovery, and `partitions` covers partitioned queues.
 
 pub(super) mod catalogue;
 pub(super) mod chaos;
 mod invariants;
 pub(super) mod loss;
+pub(super) mod partitions;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use quorate_client::{Client, Error, Grant, NewUser, Quotas, Reason};
 use quorate_machine::command::{Layout, ShardEntry};
 use quorate_node::shards::Shard;
 
-use super::harness::{OPERATOR, Outcome, Stage, ms};
+use super::harness::{Outcome, Stage, ms};
 use super::orders::{self, Books};
 use crate::world::{ROOT, token_of};
 
@@ -67,9 +68,7 @@ fn add_tenant(stage: &mut Stage) -> Outcome<Tenant> {
     stage.ask("create its queues", move |client| orders::open(client.in_namespace(name)))?;
     let tenant = Tenant { name, shard, books: Rc::default() };
     let books = Rc::clone(&tenant.books);
-    stage.assign(OPERATOR + 1 + stage.tenants.len(), move |client| {
-        Rc::clone(&books).work(client.in_namespace(name))
-    });
+    stage.add_load(move |client| Rc::clone(&books).work(client.in_namespace(name)));
     stage.tenants.push(tenant.clone());
     Ok(tenant)
 }
@@ -149,7 +148,7 @@ fn settle(stage: &mut Stage) -> Outcome {
 /// Ends a drill: no order is missing, and all replicas of each shard are equal and undamaged.
 fn audit(stage: &mut Stage) -> Outcome {
     settle(stage)?;
-    for Tenant { name, shard, books } in stage.tenants.clone() {
+    for Tenant { name, books, .. } in stage.tenants.clone() {
         books.is_closed.set(true);
         stage.ask("balance the books", move |client| {
             let books = Rc::clone(&books);
@@ -161,6 +160,8 @@ fn audit(stage: &mut Stage) -> Outcome {
                     .ok_or(Error::Closed("orders are open"))
             }
         })?;
+    }
+    for ShardEntry { id: shard, .. } in layout(stage).shards {
         stage.ask("scrub", move |client| async move {
             for member in client.cluster().shard(shard).members().await?.members.iter().filter(|it| it.voter)
             {

@@ -29,6 +29,11 @@ const USED: &[(&str, &[&str])] = &[
     ("Op::PlaceNamespace", &[]),
     ("Op::ClosePlacement", &[]),
     ("Op::SyncCatalogue", &[]),
+    ("rpc AddPartitions", &[]), // in `drills/shards/partitions/`, like the next four
+    ("rpc Repartition", &[]),
+    ("Op::PartitionQueue", &[]),
+    ("Op::Relay", &[]),
+    ("Op::TrimRelayed", &[]),
     ("rpc RemoveMember", &["remove_member"]),
     ("rpc TransferLeader", &["transfer_leader"]),
     ("rpc Drain", &["drain"]),

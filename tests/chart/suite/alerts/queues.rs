@@ -70,6 +70,7 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
 
     tokio::join!(unconsumed(prometheus, cluster), parked(prometheus, cluster), backups(prometheus, dir));
     pending(prometheus, cluster).await;
+    in_transit(prometheus, cluster).await;
     near_limit(prometheus, cluster).await;
     behind(prometheus, cluster).await;
 
@@ -125,6 +126,16 @@ async fn pending(prometheus: &Prometheus, cluster: &Cluster) {
     cluster.quorate("queue create brief --ttl 1ms --dead-letter-exchange missing").await;
     prometheus.fires(JOB, &alert, cluster.quorate("publish brief message")).await;
     prometheus.ends(JOB, &alert, cluster.quorate("queue purge brief")).await;
+}
+
+async fn in_transit(prometheus: &Prometheus, cluster: &Cluster) {
+    let alert = ["QuorateTransitBlocked"];
+    cluster.quorate("queue create narrow --partitions 2 --shards 1 --max-length 1").await;
+    cluster.quorate("publish narrow first --partition 1").await;
+    // The key belongs to the full partition.
+    cluster.quorate("queue create feeder --ttl 1ms --forward expired=narrow").await;
+    prometheus.fires(JOB, &alert, cluster.quorate("publish feeder second --key d")).await;
+    prometheus.ends(JOB, &alert, cluster.quorate("queue delete narrow")).await;
 }
 
 async fn near_limit(prometheus: &Prometheus, cluster: &Cluster) {

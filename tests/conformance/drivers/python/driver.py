@@ -55,10 +55,18 @@ def fields(value, *names):
     return {name: getattr(value, name) for name in names}
 
 
+def placed(value: Any, *names: str) -> dict[str, Any]:
+    return fields(value, *names) | ({} if value.partition is None else fields(value, "partition"))
+
+
 def describe(message):
-    return fields(
+    return placed(
         message, "position", "token", "attempt", "value", "id", "key", "subject", "headers", "priority"
     )
+
+
+def lease(command: dict[str, Any]) -> tuple[int | None, int]:
+    return command.get("partition"), command["token"]
 
 
 def only(given):
@@ -70,7 +78,7 @@ def failure(error):
 
 
 def message(given, codec=None):
-    meta = options(given, "id", "subject", "priority", "delay", "ttl")
+    meta = options(given, "id", "subject", "priority", "delay", "ttl", "partition")
     if "key" in given:
         meta["key"] = b64decode(given["key"])
     if "headers" in given:
@@ -93,11 +101,14 @@ class Driver:
         queue = self.queue(command) if "queue" in command else None
         match command["op"]:
             case "create":
-                return await done(queue.create(**options(command, "order", "lease")))
+                return await done(queue.create(**options(command, "order", "lease", "partitions", "shards")))
             case "stats":
                 return fields(await done(queue.stats()), "length", "ready", "leased", "parked")
             case "get":
-                entry = await done(self.client.kv.get(command["key"]))
+                client = (
+                    self.client.partition(command["partition"]) if "partition" in command else self.client
+                )
+                entry = await done(client.kv.get(command["key"]))
                 return entry and fields(entry, "value", "version")
             case "producer":
                 self.producer = await done(queue.producer(session=command["session"]))
@@ -114,10 +125,10 @@ class Driver:
                 delivery = await done(self.consumer.receive(command["wait_ms"] / 1000))
                 return delivery and await self.hold(delivery)
             case "settle":
-                settle = getattr(self.held[command["token"]], command["outcome"])
+                settle = getattr(self.held[lease(command)], command["outcome"])
                 await done(settle(**options(command, "after", "reason")))
             case "extend":
-                await done(self.held[command["token"]].extend(**options(command, "by")))
+                await done(self.held[lease(command)].extend(**options(command, "by")))
             case "commit":
                 result = await done(self.build(self.client.transaction(), command["steps"]).commit())
                 return {"positions": [it.position for it in result.published], "versions": result.versions}
@@ -126,7 +137,7 @@ class Driver:
             case "worker":
                 self.worker(queue, command).start()
             case "finish":
-                self.jobs.pop(command["token"]).set_result(command)
+                self.jobs.pop(lease(command)).set_result(command)
             case "close":
                 await done(self.client.close())
             case other:
@@ -151,12 +162,12 @@ class Driver:
         except quorate.QuorateError as error:
             results = [error]
         return [
-            failure(it) if isinstance(it, Exception) else fields(it, "position", "duplicate")
+            failure(it) if isinstance(it, Exception) else placed(it, "position", "duplicate")
             for it in results
         ]
 
     async def hold(self, delivery):
-        self.held[delivery.token] = delivery
+        self.held[delivery.partition, delivery.token] = delivery
         try:
             return describe(delivery)
         except quorate.errors.DecodeError as error:
@@ -165,7 +176,7 @@ class Driver:
 
     def build(self, tx, steps):
         add = {
-            "ack": lambda step: tx.ack(self.held[step["token"]]),
+            "ack": lambda step: tx.ack(self.held[lease(step)]),
             "publish": lambda step: tx.publish(self.queue(step), message(step["message"])),
             "put": lambda step: tx.put(step["key"], b64decode(step["value"])),
             "delete": lambda step: tx.delete(step["key"]),
@@ -180,7 +191,7 @@ class Driver:
         return tx
 
     def announce(self, job):
-        finish = self.jobs[job.token] = Future()
+        finish = self.jobs[job.partition, job.token] = Future()
         emit(job=describe(job))
         return finish
 
@@ -206,7 +217,8 @@ class Driver:
     async def outcome(self, job, command):
         if "progress" in command:
             await done(job.progress(command["progress"]))
-        tx = self.build(job.transaction(), command["steps"]) if "steps" in command else None
+        source = job.local() if command.get("local") else job
+        tx = self.build(source.transaction(), command["steps"]) if "steps" in command else None
         match command["outcome"]:
             case "ack" | "forget":
                 return None

@@ -25,11 +25,14 @@ const pick = (from, ...names) => Object.fromEntries(names.map((name) => [name, f
 const mapValues = (from, map) => Object.fromEntries(Object.entries(from).map(([key, it]) => [key, map(it)]));
 const toBase64 = (data = '') => Buffer.from(data).toString('base64');
 const fromBase64 = (text) => Buffer.from(text, 'base64');
+const leaseOf = ({ partition, token }) => `${partition}/${token}`;
+const placeOf = ({ partition }) => (partition === undefined ? {} : { partition });
 const queueOf = ({ queue, codec }) =>
   client.queue(queue, { text: quorate.text, bytes: quorate.bytes }[codec]);
 
 const describe = (message) => ({
   ...pick(message, 'position', 'token', 'attempt', 'priority'),
+  ...placeOf(message),
   value: message.value instanceof Uint8Array ? toBase64(message.value) : message.value,
   id: message.id ?? '',
   key: toBase64(message.key),
@@ -38,7 +41,7 @@ const describe = (message) => ({
 });
 
 const optionsOf = (message) => ({
-  ...pick(message, 'id', 'subject', 'priority'),
+  ...pick(message, 'id', 'subject', 'priority', 'partition'),
   key: message.key && fromBase64(message.key),
   headers: message.headers && mapValues(message.headers, fromBase64),
   delay: message.delay_ms,
@@ -52,7 +55,7 @@ function failure(error) {
 
 function addStep(tx, step) {
   return {
-    ack: () => tx.ack(held.get(step.token)),
+    ack: () => tx.ack(held.get(leaseOf(step))),
     publish: () => tx.publish(queueOf(step), step.message.value, optionsOf(step.message)),
     put: () => tx.put(step.key, fromBase64(step.value), { codec: quorate.bytes }),
     delete: () => tx.delete(step.key),
@@ -65,7 +68,7 @@ function addStep(tx, step) {
 
 async function remote(job) {
   const command = await new Promise((resolve) => {
-    jobs.set(Number(job.token), resolve);
+    jobs.set(leaseOf(job), resolve);
     job.signal.addEventListener('abort', () => resolve());
     emit({ job: describe(job) });
   });
@@ -75,7 +78,7 @@ async function remote(job) {
   if (command.outcome === 'fail') {
     throw new HandlerError(command.reason, command.cause && { cause: new RangeError(command.cause) });
   }
-  const tx = command.steps?.reduce(addStep, job.transaction());
+  const tx = command.steps?.reduce(addStep, (command.local ? job.local() : job).transaction());
   const result = await {
     ack: () => undefined,
     retry: () => new quorate.Retry({ after: command.after_ms, reason: command.reason }),
@@ -109,10 +112,14 @@ async function sagaStep(next, job) {
 
 const commands = {
   create: (command) =>
-    queueOf(command).create({ subscription: { order: command.order, lease: command.lease_ms } }),
+    queueOf(command).create({
+      ...pick(command, 'partitions', 'shards'),
+      subscription: { order: command.order, lease: command.lease_ms },
+    }),
   stats: async (command) => pick(await queueOf(command).stats(), 'length', 'ready', 'leased', 'parked'),
-  async get({ key }) {
-    const entry = await client.kv.get(key, { codec: quorate.bytes });
+  async get({ key, partition }) {
+    const { kv } = partition === undefined ? client : client.partition(partition);
+    const entry = await kv.get(key, { codec: quorate.bytes });
     return entry && { value: toBase64(entry.value), version: entry.version };
   },
   async producer(command) {
@@ -127,7 +134,9 @@ const commands = {
         ? Promise.all([to.publish(values[0], optionsOf(messages[0]))])
         : to.publishMany(values, { each: (_, index) => optionsOf(messages[index]) });
     const results = await sent.catch((error) => error.results ?? [error]);
-    return results.map((it) => (it instanceof Error ? failure(it) : pick(it, 'position', 'duplicate')));
+    return results.map((it) =>
+      it instanceof Error ? failure(it) : { ...pick(it, 'position', 'duplicate'), ...placeOf(it) },
+    );
   },
   send({ messages }) {
     for (const message of messages) void producer.publish(message.value, optionsOf(message));
@@ -140,7 +149,7 @@ const commands = {
     let delivery;
     try {
       delivery = await consumer.receive({ signal });
-      held.set(Number(delivery.token), delivery);
+      held.set(leaseOf(delivery), delivery);
       return describe(delivery);
     } catch (error) {
       if (error === signal.reason) return null;
@@ -149,9 +158,9 @@ const commands = {
       return { undecodable: delivery.position };
     }
   },
-  settle: ({ token, outcome, after_ms: after, reason }) =>
-    held.get(token)[outcome]({ retry: { after, reason }, snooze: after, park: reason }[outcome]),
-  extend: (command) => held.get(command.token).extend({ by: command.by_ms }),
+  settle: ({ outcome, after_ms: after, reason, ...lease }) =>
+    held.get(leaseOf(lease))[outcome]({ retry: { after, reason }, snooze: after, park: reason }[outcome]),
+  extend: (command) => held.get(leaseOf(command)).extend({ by: command.by_ms }),
   async commit({ steps }) {
     const { published, versions } = await steps.reduce(addStep, client.transaction()).commit();
     return { positions: published.map((it) => it.position), versions };
@@ -168,7 +177,7 @@ const commands = {
     if (command.batch) queueOf(command).batchWorker(([job]) => handler(job), { ...options, size: 1 });
     else queueOf(command).worker(handler, { ...options, concurrency: command.concurrency });
   },
-  finish: (command) => jobs.get(command.token)(command),
+  finish: (command) => jobs.get(leaseOf(command))(command),
   close: () => client.close(),
 };
 

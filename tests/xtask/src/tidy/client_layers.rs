@@ -3,7 +3,7 @@
 use super::sources::{Source, assert_none, sources};
 
 /// Its modules from the bottom up: each knows those before it.
-const LAYERS: [&str; 47] = [
+const LAYERS: [&str; 48] = [
     "random",
     "reason",
     "error",
@@ -22,6 +22,7 @@ const LAYERS: [&str; 47] = [
     "router",
     "routes",
     "calls",
+    "partitioned",
     "select",
     "settings",
     "answers",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, overload
 
@@ -36,6 +37,22 @@ class Client:
         self, endpoints: str | Sequence[str] | None = None, **options: Unpack[ClientOptions]
     ) -> None:
         self._core = _Core(endpoints, **options)
+        self._core._link.local_client = lambda partition, started: self._over(
+            self._core._view(partition, started)
+        )
+
+    def partition(self, partition: int) -> Self:
+        """Returns a client bound to one partition. It shares this connection, and needs no closing."""
+        return self._over(self._core.partition(partition))
+
+    @property
+    def bound_partition(self) -> int | None:
+        return self._core.bound_partition
+
+    def _over(self, core: _Core) -> Self:
+        view = copy.copy(self)
+        view._core = core
+        return view
 
     @overload
     def queue(self, name: str, type: type[T]) -> Queue[T]: ...
@@ -61,7 +78,7 @@ class Client:
 
     def transaction(self) -> Transaction:
         """Starts a transaction. Nothing is sent before `commit`."""
-        return Transaction(self._core._link)
+        return self._core._track(Transaction(self._core._link))
 
     def run(self, *workers: Worker) -> None:
         """Runs workers until Ctrl-C, SIGTERM or the end of one of them, and lets the handlers finish."""

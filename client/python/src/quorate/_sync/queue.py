@@ -75,7 +75,7 @@ class Subscription:
         return block(self._core.seek(to))
 
     def parked(self, **which: Unpack[Selector]) -> Iterator[Parked[Any]]:
-        """Iterates over parked messages by position. It reads a page at a time, so it is not a snapshot."""
+        """Iterates over parked messages by partition and position. Its pages are not one snapshot."""
         return Blocking(self._core.parked(**which))
 
     def redrive(self, *, per_second: int | None = None, **which: Unpack[Selector]) -> Redriven:
@@ -98,11 +98,14 @@ class Queue(BaseQueue[T]):
 
     def __init__(self, core: aio.Queue[T]) -> None:
         self._core = core
-        super().__init__(core.name, core._codec)
+        super().__init__(core.name, core._codec, core._partition)
 
-    def create(self, **options: Unpack[QueueOptions]) -> bool:
-        """Returns false if it already exists with these settings."""
-        return block(self._core.create(**options))
+    def create(self, *, shards: int | None = None, **options: Unpack[QueueOptions]) -> bool:
+        """Returns false if it already exists with these settings.
+
+        Partitions that the namespace lacks are added on at most `shards` shards; by default each has its own.
+        """
+        return block(self._core.create(shards=shards, **options))
 
     def update(self, **options: Unpack[QueueOptions]) -> None:
         """Changes the given settings, and keeps the others. `None` restores a default."""
@@ -111,6 +114,14 @@ class Queue(BaseQueue[T]):
     def settings(self) -> QueueOptions:
         """Returns the settings, with those of the subscription `default` if it exists."""
         return block(self._core.settings())
+
+    def partitions(self) -> int:
+        """Returns the number of partitions, or 0 if the queue is not partitioned."""
+        return block(self._core.partitions())
+
+    def repartition(self, partitions: int, *, remap_keys: bool = False, shards: int | None = None) -> None:
+        """Raises the number of partitions. `remap_keys` confirms that keys move without their messages."""
+        block(self._core.repartition(partitions, remap_keys=remap_keys, shards=shards))
 
     def delete(self) -> None:
         """Deletes the queue with its messages and subscriptions."""

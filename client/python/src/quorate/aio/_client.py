@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+import copy
 import json
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, overload
 
 from .. import _native
 from .._codec import Codec, T, codec_for
-from .._link import Link, LoopLink
+from .._link import BoundLink, Link, LoopLink
 from .._resource import close_all
 from .._run import Run
-from .._wire import convert, dump
+from .._wire import PARTITIONS_MAX, convert, dump, integer
 from .._worker import run_all
 from ..errors import _from_wire
 from ..options import ClientOptions
@@ -39,6 +40,9 @@ class Client:
     """
 
     _link_type: type[Link] = LoopLink
+    _is_view = False
+    # The client of `job.local()` reports its transactions to the job, so that a forgotten one fails it.
+    _started: list[Any] | None = None
 
     def __init__(
         self, endpoints: str | Sequence[str] | None = None, **options: Unpack[ClientOptions]
@@ -48,6 +52,26 @@ class Client:
         settings = dump({"endpoints": endpoints, **convert(options, ClientOptions, bytearray())})
         self._link = self._link_type(lambda: _connect(settings))
         self._shared = SharedProducers(self._link)
+        self._link.local_client = self._view
+
+    def partition(self, partition: int) -> Self:
+        """Returns a client bound to one partition. It shares this connection, and needs no closing."""
+        return self._view(integer("partition", partition, most=PARTITIONS_MAX - 1), self._started)
+
+    @property
+    def bound_partition(self) -> int | None:
+        return self._link.partition
+
+    def _view(self, partition: int | None, started: list[Any] | None) -> Self:
+        view = copy.copy(self)
+        view._link = self._link if partition is None else BoundLink(self._link, partition)
+        view._is_view, view._started = True, started
+        return view
+
+    def _track(self, transaction: T) -> T:
+        if self._started is not None:
+            self._started.append(transaction)
+        return transaction
 
     @overload
     def queue(self, name: str, type: type[T]) -> Queue[T]: ...
@@ -73,7 +97,7 @@ class Client:
 
     def transaction(self) -> Transaction:
         """Starts a transaction. Nothing is sent before `commit`."""
-        return Transaction(self._link)
+        return self._track(Transaction(self._link))
 
     async def run(self, *workers: Worker) -> None:
         """Runs workers until Ctrl-C, SIGTERM or the end of one of them, and lets the handlers finish."""
@@ -87,6 +111,8 @@ class Client:
         return self
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        if self._is_view:
+            return
         if self._link.is_forked():  # this process has not used it
             self._link.is_closed = True
             return

@@ -119,7 +119,7 @@ class Consumer(Session, Generic[T]):
 
     async def _begin_close(self, cause: BaseException | None) -> None:
         held, self._in_hand = self._in_hand, ()
-        leases = [delivery._row[:2] for delivery in held if not delivery._settled]
+        leases = [delivery._lease() for delivery in held if not delivery._settled]
         try:
             # Releasing it would let a message that crashes the program come back for ever.
             if leases and isinstance(cause, Exception):

@@ -86,8 +86,8 @@ class Pending:
             if isinstance(run, dict):
                 results.append(errors._from_wire(run))
             else:
-                queue, first, duplicate = self._producer._queue, int(run[0]), run[2]
-                results += [Receipt(queue, position, duplicate) for position in range(first, first + run[1])]
+                queue, first, (_, count, duplicate, partition) = self._producer._queue, int(run[0]), run
+                results += [Receipt(queue, it, duplicate, partition) for it in range(first, first + count)]
         return results
 
 

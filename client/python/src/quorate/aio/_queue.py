@@ -88,7 +88,7 @@ class Subscription:
         return int(await self._admin({"seek": _wire.start(to)}))
 
     def parked(self, **which: Unpack[Selector]) -> AsyncIterator[Parked[Any]]:
-        """Iterates over parked messages by position. It reads a page at a time, so it is not a snapshot."""
+        """Iterates over parked messages by partition and position. Its pages are not one snapshot."""
         data = bytearray()
         selector = _wire.selector(which, data)
         return ParkedPages(self._link, (self._queue, self._name), self._codec, selector, bytes(data))
@@ -126,18 +126,31 @@ def _split(settings: dict[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
     return settings, {key: settings.pop(key) for key in names}
 
 
+def _shards(shards: int | None) -> int | None:
+    return None if shards is None else _wire.integer("shards", shards, 1, _wire.PARTITIONS_MAX)
+
+
 class Queue(BaseQueue[T]):
     """A queue's name and the type of its values."""
 
     def __init__(self, link: Link, shared: SharedProducers, name: str, codec: Codec[T]) -> None:
-        super().__init__(name, codec)
+        super().__init__(name, codec, link.partition)
         self._link, self._shared, self._default = link, shared, Subscription(link, name, "", codec)
 
-    async def create(self, **options: Unpack[QueueOptions]) -> bool:
-        """Returns false if it already exists with these settings."""
+    async def create(self, *, shards: int | None = None, **options: Unpack[QueueOptions]) -> bool:
+        """Returns false if it already exists with these settings.
+
+        Partitions that the namespace lacks are added on at most `shards` shards; by default each has its own.
+        """
         data = bytearray()
         own, inherited = _split(_wire.convert(options, QueueOptions, data))
-        new = {"settings": own, "subscription": inherited}
+        partitions = own.pop("partitions", None)
+        new = {
+            "settings": own,
+            "subscription": inherited,
+            "partitions": partitions,
+            "shards": _shards(shards),
+        }
         return bool(await self._default._admin({"create_queue": new}, data))
 
     async def update(self, **options: Unpack[QueueOptions]) -> None:
@@ -152,7 +165,23 @@ class Queue(BaseQueue[T]):
     async def settings(self) -> QueueOptions:
         """Returns the settings, with those of the subscription `default` if it exists."""
         found, data = await self._link.call("inspect", (self._name, "default", "settings"))
-        return cast(QueueOptions, _wire.settings(found["queue"] | (found["subscription"] or {}), data))
+        wire = {"partitions": None} | found["queue"] | (found["subscription"] or {})
+        return cast(QueueOptions, _wire.settings(wire, data))
+
+    async def partitions(self) -> int:
+        """Returns the number of partitions, or 0 if the queue is not partitioned."""
+        return int(await self._default._admin("partitions"))
+
+    async def repartition(
+        self, partitions: int, *, remap_keys: bool = False, shards: int | None = None
+    ) -> None:
+        """Raises the number of partitions. `remap_keys` confirms that keys move without their messages."""
+        raised = {
+            "partitions": _wire.integer("partitions", partitions, 2, _wire.PARTITIONS_MAX),
+            "remap_keys": _wire.boolean("remap_keys", remap_keys),
+            "shards": _shards(shards),
+        }
+        await self._default._admin({"repartition": raised})
 
     async def delete(self) -> None:
         """Deletes the queue with its messages and subscriptions."""
@@ -176,11 +205,11 @@ class Queue(BaseQueue[T]):
 
     async def publish(self, value: T | Message[T], **options: Unpack[MessageOptions]) -> Receipt:
         """Returns once a majority has the message on disk."""
-        return receipt(await self._shared.publish(self._name, self._codec, [value], options))
+        return receipt(await self._shared.publish(self._link, self._name, self._codec, [value], options))
 
     async def publish_many(self, values: Iterable[T | Message[T]]) -> list[Receipt]:
         """Publishes in order, not atomically. If some fail, `PublishError` has the result of each."""
-        return receipts(await self._shared.publish(self._name, self._codec, listed(values), {}))
+        return receipts(await self._shared.publish(self._link, self._name, self._codec, listed(values), {}))
 
     @overload
     async def request(self, value: T | Message[T], reply: type[R], *, timeout: Duration = 30) -> R: ...

@@ -1,9 +1,9 @@
-"""The producers behind `Queue.publish`: one for each queue and content type, opened on first use."""
+"""The producers behind `Queue.publish`: one per queue, content type and partition, opened on first use."""
 
 import threading
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Any
+from typing import Any, TypeAlias
 
 from .._codec import Codec
 from .._link import Link
@@ -15,7 +15,9 @@ from ._producer import Producer, Result
 OPEN_MAX = 256
 # These fail a message, and leave its producer usable.
 OF_MESSAGE = {"CONFIG", "ENCODE", "INVALID", "NO_SPACE", "QUEUE_FULL", "QUOTA_REACHED"}
-NEVER_RESENT = {"OUTCOME_UNKNOWN", "MESSAGES_LOST"}
+NEVER_RESENT = {"OUTCOME_UNKNOWN", "MESSAGES_LOST", "IN_TRANSIT"}
+
+Key: TypeAlias = tuple[str, str, int | None]
 
 
 class _Shared(Producer[Any]):
@@ -33,14 +35,14 @@ class SharedProducers:
 
     def _reset(self) -> None:
         self._lock = threading.RLock()
-        self._open: dict[tuple[str, str], _Shared] = {}
+        self._open: dict[Key, _Shared] = {}
 
     async def publish(
-        self, queue: str, codec: Codec[Any], values: Sequence[Any], options: MessageOptions
+        self, link: Link, queue: str, codec: Codec[Any], values: Sequence[Any], options: MessageOptions
     ) -> list[Result]:
-        key = (queue, codec.content_type)
+        key = (queue, codec.content_type, link.partition)
         for _ in range(2):
-            producer, is_broken = self._borrow(key, codec), False
+            producer, is_broken = self._borrow(link, key, codec), False
             try:
                 results = await producer._publish(codec, values, options)
                 reasons = [result.reason for result in results if isinstance(result, QuorateError)]
@@ -53,21 +55,21 @@ class SharedProducers:
                 break
         return results
 
-    def _borrow(self, key: tuple[str, str], codec: Codec[Any]) -> _Shared:
+    def _borrow(self, link: Link, key: Key, codec: Codec[Any]) -> _Shared:
         self._link.renew()
         with self._lock:
             producer = self._open.pop(key, None)
             if producer and not producer.users and producer._opening.done() and not producer._opening.ok:
                 producer._abandon()
                 producer = None
-            producer = self._open[key] = producer or _Shared(self._link, key[0], codec, {})
+            producer = self._open[key] = producer or _Shared(link, key[0], codec, {})
             producer.users += 1
             if (excess := len(self._open) - OPEN_MAX) > 0:
                 for idle in [key for key, other in self._open.items() if not other.users][:excess]:
                     self._open.pop(idle)._abandon()
             return producer
 
-    def _give_back(self, key: tuple[str, str], producer: _Shared, is_broken: bool) -> None:
+    def _give_back(self, key: Key, producer: _Shared, is_broken: bool) -> None:
         with self._lock:
             producer.users -= 1
             if is_broken and self._open.get(key) is producer:

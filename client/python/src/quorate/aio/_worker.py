@@ -1,10 +1,15 @@
 """Workers, their jobs, and transactions."""
 
+from typing import TYPE_CHECKING, cast
+
 from .._codec import T
 from .._job import BaseJob, BaseJobs
 from .._results import Committed
 from .._transaction import BaseTransaction
 from .._worker import BaseWorker, run_all
+
+if TYPE_CHECKING:
+    from ._client import Client
 
 
 class Transaction(BaseTransaction):
@@ -24,6 +29,10 @@ class Job(BaseJob[T]):
         """Starts a transaction. If the handler returns it, it commits with the acknowledgement."""
         self._transactions.append(transaction := Transaction(self._source._link))
         return transaction
+
+    def local(self) -> "Client":
+        """Returns the client bound to the job's partition, whose keys can change with the acknowledgement."""
+        return cast("Client", self._local())
 
     def reply(self, value: object) -> Transaction:
         """Starts a transaction that answers a request, for the handler to return."""

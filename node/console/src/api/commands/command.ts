@@ -20,7 +20,13 @@ function endpoint(): string | undefined {
 
 export function asCli({ call, cli }: Command): string | undefined {
   if (!cli) return undefined;
-  const options = { namespace: call.params?.namespace ?? undefined, ...cli.options, endpoint: endpoint() };
+  const { namespace, partition } = call.params ?? {};
+  const options = {
+    namespace: namespace ?? undefined,
+    partition: partition ?? undefined,
+    ...cli.options,
+    endpoint: endpoint(),
+  };
   return commandLine(`quorate ${cli.name}`, cli.operands, options);
 }
 

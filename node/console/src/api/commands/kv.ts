@@ -1,12 +1,12 @@
 import { duration } from '../../lib/units';
-import { scoped } from '../paths';
+import { local } from '../paths';
 import type { Schemas } from '../types';
 import type { Command } from './command';
 
 /** A transaction carries any key and any bytes, which a URL and a text body do not. Version 0 means a new key. */
 const guarded = (put: Schemas['Put'], version: number) => ({
   method: 'POST',
-  ...scoped('transact'),
+  ...local('transact'),
   json: { require: [{ key: put.key, version }], put: [put] } satisfies Schemas['TransactRequest'],
 });
 

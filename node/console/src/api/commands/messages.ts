@@ -1,6 +1,6 @@
 import { duration } from '../../lib/units';
 import { send } from '../client';
-import { idPath, messagePath, queuePath, scoped, subPath, unlessDefault } from '../paths';
+import { below, idPath, local, messagePath, queuePath, scoped, unlessDefault } from '../paths';
 import type { NewMessage, Schemas, Source, UnparkRequest } from '../types';
 import type { Command } from './command';
 
@@ -30,7 +30,7 @@ export function publish(queue: string, message: NewMessage, idempotencyKey: stri
 export const isScan = (json: UnparkRequest): boolean => json.kind !== undefined || json.positions !== undefined;
 
 export function unpark(action: 'redrive' | 'discard', source: Source, json: UnparkRequest): Command {
-  const call = { method: 'POST', ...scoped(`${subPath(source)}/parked/${action}`), json };
+  const call = { method: 'POST', ...below(source, `parked/${action}`), json };
   if (isScan(json) || json.key_base64) return { call };
   const where = [];
   if (json.key) where.push(`key=${json.key}`);
@@ -60,12 +60,12 @@ export async function unparkAll(
 }
 
 export const reschedule = (queue: string, position: number, at: string): Command => ({
-  call: { method: 'PATCH', ...scoped(messagePath(queue, position)), json: { deliver_at: at } },
+  call: { method: 'PATCH', ...local(messagePath(queue, position)), json: { deliver_at: at } },
   cli: { name: 'delayed reschedule', operands: [queue, position], options: { at } },
 });
 
 export const cancelDelayed = (queue: string, position: number): Command => ({
-  call: { method: 'DELETE', ...scoped(messagePath(queue, position)) },
+  call: { method: 'DELETE', ...local(messagePath(queue, position)) },
   cli: { name: 'delayed cancel', operands: [queue, position] },
 });
 

@@ -2,6 +2,7 @@ import { admin } from './admin';
 import { common } from './common';
 import { exchanges } from './exchanges';
 import { messages } from './messages';
+import { partitions } from './partitions';
 import { queues } from './queues';
 
-export const en = { ...common, ...queues, ...exchanges, ...messages, ...admin };
+export const en = { ...common, ...queues, ...exchanges, ...messages, ...partitions, ...admin };

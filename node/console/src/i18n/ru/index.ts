@@ -2,6 +2,7 @@ import { admin } from './admin';
 import { common } from './common';
 import { exchanges } from './exchanges';
 import { messages } from './messages';
+import { partitions } from './partitions';
 import { queues } from './queues';
 
-export const ru = { ...common, ...queues, ...exchanges, ...messages, ...admin };
+export const ru = { ...common, ...queues, ...exchanges, ...messages, ...partitions, ...admin };

@@ -48,7 +48,7 @@
       {#if shard.id === 0}<span class="muted">{t('shard.others')}</span>{/if}
       <div class="row">
         {#each shard.namespaces as name (name)}
-          <a href={link('', { namespace: unlessDefault(name) })}>{visible(name)}</a>
+          <a href={link('', { namespace: unlessDefault(name.replace(/@.*/, '')) })}>{visible(name)}</a>
         {/each}
       </div>
     </td>

@@ -1,6 +1,6 @@
 <script lang="ts">
   import * as reads from '../../api/reads';
-  import type { Source } from '../../api/types';
+  import type { Schemas, Source } from '../../api/types';
   import Count from '../../components/Count.svelte';
   import Loaded from '../../components/Loaded.svelte';
   import Pager from '../../components/Pager.svelte';
@@ -16,6 +16,8 @@
   let { source }: { source?: Source } = $props();
 
   const list = poll(() => reads.consumers(source, route.params.after));
+  const placeOf = ({ queue, subscription, partition }: Schemas['Consumer']) =>
+    `${visible(queue)} / ${subscription}${typeof partition === 'number' ? `@${partition}` : ''}`;
   const FIGURES = ['state.leased', 'consumers.credit', 'common.size'] as const;
 </script>
 
@@ -35,8 +37,12 @@
       {#snippet cells(it)}
         <td class="strong"><span class="clip">{visible(it.name) || '–'}</span></td>
         <td>
-          <a href={queueLink({ queue: it.queue, sub: it.subscription }, 'messages', { state: 'leased' })}>
-            {visible(it.queue)} / {it.subscription}
+          <a
+            href={queueLink({ queue: it.queue, sub: it.subscription, partition: it.partition }, 'messages', {
+              state: 'leased',
+            })}
+          >
+            {placeOf(it)}
           </a>
         </td>
         <td>

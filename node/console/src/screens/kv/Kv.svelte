@@ -7,6 +7,7 @@
   import Loaded from '../../components/Loaded.svelte';
   import Page from '../../components/Page.svelte';
   import Pager from '../../components/Pager.svelte';
+  import PartitionSelect from '../../components/PartitionSelect.svelte';
   import Table from '../../components/Table.svelte';
   import Time from '../../components/Time.svelte';
   import { t } from '../../i18n';
@@ -21,6 +22,11 @@
   const SCHEDULE_PREFIX = '$schedule/';
 
   const list = poll(() => reads.entries({ prefix: route.params.prefix, after: route.params.after }), 3000);
+  // The list begins after a name, and a prefix comes shortly before it.
+  const nearby = poll(() => reads.namespaces(route.namespace.slice(0, -1)), 0);
+  const partitions = $derived(
+    nearby.data?.namespaces.find((it) => it.name === route.namespace)?.partition_shards?.length ?? 0,
+  );
   let editing = $state.raw<Entry>();
 
   const remove = ({ key, version }: Entry) =>
@@ -39,7 +45,11 @@
       <Icon name="plus" />{t('kv.create')}
     </button>
   {/snippet}
-  <div class="row"><Filter param="prefix" cursor="after" label={t('kv.prefix')} /></div>
+  <div class="row">
+    <Filter param="prefix" cursor="after" label={t('kv.prefix')} />{#if partitions > 1}<PartitionSelect
+        count={partitions}
+      />{/if}
+  </div>
   <Loaded from={list}>
     {#snippet children({ entries, more })}
       <Table

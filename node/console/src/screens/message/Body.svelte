@@ -58,7 +58,12 @@
   </div>
   <div class="row">
     <button onclick={() => task.run(download)}>{t('body.download')}</button>
-    <a class="button" href={link('publish', { queue, like: `${queue}/${message.position}` })}>{t('body.like')}</a>
+    <a
+      class="button"
+      href={link('publish', { queue, like: `${queue}/${message.position}`, partition: route.partition })}
+    >
+      {t('body.like')}
+    </a>
   </div>
 </div>
 <Problem error={task.error} />

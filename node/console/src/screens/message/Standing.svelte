@@ -16,6 +16,7 @@
 
   interface Props {
     queue: string;
+    partition?: number | null;
     position: number;
     id?: string | null;
     progress: Progress & Partial<Status>;
@@ -23,7 +24,7 @@
     href?: string;
     children?: Snippet;
   }
-  let { queue, position, id, progress, title, href, children }: Props = $props();
+  let { queue, partition, position, id, progress, title, href, children }: Props = $props();
 
   const { state, attempt, consumer, due_at, finished_at } = $derived(progress);
 
@@ -59,7 +60,7 @@
     <div class="row">
       {#if state === 'parked' && !progress.with_key}
         <UnparkButtons
-          source={{ queue, sub: progress.subscription }}
+          source={{ queue, sub: progress.subscription, partition }}
           selection={{ from_position: position, to_position: position }}
         />
       {/if}

@@ -16,7 +16,14 @@
 {:else}
   <Loaded from={status}>
     {#snippet children(progress)}
-      <Standing queue={source.queue} position={progress.position} {id} {progress} title={t('status.title', { id })} />
+      <Standing
+        queue={source.queue}
+        partition={progress.partition}
+        position={progress.position}
+        {id}
+        {progress}
+        title={t('status.title', { id })}
+      />
     {/snippet}
   </Loaded>
 {/if}

@@ -35,11 +35,13 @@
         id={(it) => it.name}
       >
         {#snippet cells(it)}
+          {const shards = $derived(it.partition_shards?.length ? it.partition_shards : [it.shard])}
           <td class="wrap">
             <a class="strong" href={link('', { namespace: unlessDefault(it.name) })}>{visible(it.name)}</a>
+            {#if shards.length > 1}<span class="badge neutral">{t('partition.count', { n: shards.length })}</span>{/if}
           </td>
           <td>
-            {it.shard}
+            <span class="clip">{[...new Set(shards)].join(', ')}</span>
             {#if !it.available}<span class="badge bad">{t('cluster.silent')}</span>{/if}
           </td>
           {#if it.available}

@@ -5,6 +5,7 @@
   import Page from '../../components/Page.svelte';
   import RateCharts from '../../components/RateCharts.svelte';
   import StatTiles from '../../components/StatTiles.svelte';
+  import Unavailable from '../../components/Unavailable.svelte';
   import { t } from '../../i18n';
   import { bytes } from '../../i18n/format';
   import { poll } from '../../state/poll.svelte';
@@ -33,6 +34,7 @@
       {#if data.queues === 0}
         <Welcome />
       {:else}
+        <Unavailable partitions={data.unavailable_partitions} />
         <StatTiles
           stats={data.totals}
           hrefOf={(sort) => (SORTABLE.includes(sort) ? link('queues', { sort }) : undefined)}

@@ -23,7 +23,7 @@
   const task = new Task();
   const form = $state(untrack(() => initial));
   let queue = $derived(route.params.queue ?? '');
-  let receipt = $state<Schemas['Receipt'] & { queue: string }>();
+  let receipt = $state<Partial<Schemas['Receipt']> & { queue: string }>();
   let picker: HTMLInputElement;
 
   // The idempotency key lasts until an edit or a receipt, so that repeating a failed attempt cannot publish twice.
@@ -34,8 +34,9 @@
     task.run(async () => {
       const target = queue;
       receipt = undefined;
-      const [first] = (await send<{ receipts: Schemas['Receipt'][] }>(command.call)).receipts;
-      receipt = first && { ...first, queue: target };
+      // A message that is still in transit has no receipt.
+      const { receipts } = await send<{ receipts?: Schemas['Receipt'][] }>(command.call);
+      receipt = { ...receipts?.[0], queue: target };
       command = publish(queue, messageOf(form), randomId());
     });
   }
@@ -99,11 +100,13 @@
     <div class="row">
       <button class="primary" disabled={task.busy}>{t('publish.verb')}</button>
       <p role="status">
-        {#if receipt}
+        {#if receipt?.position}
           {t(receipt.duplicate ? 'publish.duplicate' : 'publish.stored')}
           <a href={queueLink(receipt, 'messages', { message: receipt.position })}>
             {t('message.title', { position: String(receipt.position) })}
           </a>
+        {:else if receipt}
+          {t(receipt.duplicate === undefined ? 'publish.inTransit' : 'publish.relayed')}
         {/if}
       </p>
     </div>

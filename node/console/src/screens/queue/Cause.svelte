@@ -12,8 +12,9 @@
   import { poll } from '../../state/poll.svelte';
   import { linkHere, route } from '../../state/route.svelte';
 
-  let { source, obstacle, withStack }: { source: Source; obstacle: Obstacle; withStack?: boolean } = $props();
+  let { source: whole, obstacle, withStack }: { source: Source; obstacle: Obstacle; withStack?: boolean } = $props();
 
+  const source = $derived({ ...whole, partition: obstacle.partition ?? whole.partition });
   const selection = $derived(obstacle.position ? { from: obstacle.position } : { state: 'parked', ...keyOf(obstacle) });
   const found = poll(() => reads.search(source, selection, 1), 5000);
   const message = $derived(found.data?.messages[0]);
@@ -22,7 +23,7 @@
 </script>
 
 {#if message && failure}
-  {const at = $derived({ message: message.position })}
+  {const at = $derived({ message: message.position, partition: source.partition })}
   <p>
     <a href={route.segments[0] === 'queues' ? linkHere(at) : queueLink(source, 'messages', at)}>
       {t('message.title', { position: String(message.position) })}

@@ -7,8 +7,9 @@
   import { isUnnamedKey, LIMITS } from './obstacles';
   import { askToSwitch } from './pause';
 
-  let { source, obstacle, isMain = false }: { source: Source; obstacle: Obstacle; isMain?: boolean } = $props();
+  let { source: whole, obstacle, isMain = false }: { source: Source; obstacle: Obstacle; isMain?: boolean } = $props();
 
+  const source = $derived({ ...whole, partition: obstacle.partition ?? whole.partition });
   const position = $derived(obstacle.position);
   // A key without a name cannot be selected, but redriving everything frees it.
   const kind = $derived(isUnnamedKey(obstacle) ? 'parked' : obstacle.kind);

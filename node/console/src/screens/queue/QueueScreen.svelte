@@ -3,7 +3,9 @@
   import Icon from '../../components/Icon.svelte';
   import Loaded from '../../components/Loaded.svelte';
   import Page from '../../components/Page.svelte';
+  import PartitionSelect from '../../components/PartitionSelect.svelte';
   import Tabs from '../../components/Tabs.svelte';
+  import Unavailable from '../../components/Unavailable.svelte';
   import { t } from '../../i18n';
   import { duration } from '../../lib/units';
   import { visible } from '../../lib/visible';
@@ -23,7 +25,13 @@
     subs.find((it) => it.name === (route.params.sub ?? 'default')) ?? (route.params.sub ? undefined : subs[0]),
   );
   const view = $derived(route.segments[2] ?? '');
+  const partitions = $derived(found.data?.settings.partitions);
   let isAdding = $state(false);
+
+  // A receipt's position is of partition 0, and does not say whether its queue has others.
+  $effect(() => {
+    if (partitions && route.params.message && route.partition === undefined) setParams({ partition: 0 });
+  });
 </script>
 
 <Page title={visible(name)}>
@@ -39,9 +47,11 @@
       {/if}
       {#if n}<span class="badge neutral clip">{t('limits.concurrency', { n })}{per}</span>{/if}
     {/if}
+    {#if partitions}<span class="badge neutral">{t('partition.count', { n: partitions })}</span>{/if}
     {#if sub?.paused}<span class="badge warn">{t('trouble.paused')}</span>{/if}
   {/snippet}
   {#snippet actions()}
+    {#if partitions}<PartitionSelect count={partitions} hasAll />{/if}
     {#if sub}
       {const action = $derived(sub.paused ? 'resume' : 'pause')}
       <button onclick={() => askToSwitch({ queue: name, sub: sub.name }, action)}>{t(`sub.${action}`)}</button>
@@ -57,7 +67,7 @@
           tabs={subs.map((it) => ({
             id: it.name,
             label: it.name,
-            href: queueLink({ queue: name, sub: it.name }, view === 'key' ? '' : view),
+            href: queueLink({ queue: name, sub: it.name, partition: route.partition }, view === 'key' ? '' : view),
             count: it.stats.length,
           }))}
         />
@@ -66,15 +76,16 @@
         </button>
       </div>
       {#each queue.warnings as warning, index (index)}<p class="notice warn" lang="en">{visible(warning)}</p>{/each}
+      <Unavailable partitions={sub?.unavailable_partitions} />
       {#if sub}
-        {#key sub.name}<SubscriptionView {queue} {sub} {view} />{/key}
+        {#key `${sub.name}@${route.partition}`}<SubscriptionView {queue} {sub} {view} />{/key}
       {:else}
         <p class="notice bad">{t('sub.unknown', { name: route.params.sub })}</p>
       {/if}
       {#if sub && route.params.message}
-        {#key route.params.message}
+        {#key `${route.params.message}@${route.partition}`}
           <MessageDrawer
-            source={{ queue: name, sub: sub.name }}
+            source={{ queue: name, sub: sub.name, partition: route.partition }}
             position={route.params.message}
             isTraced={Boolean(queue.settings.trace_bytes)}
             onclose={() => setParams({ message: undefined, body: undefined })}

@@ -4,23 +4,30 @@
   import StatTiles from '../../components/StatTiles.svelte';
   import Tabs from '../../components/Tabs.svelte';
   import { t } from '../../i18n';
+  import { askToUnpark } from '../../state/feedback.svelte';
   import { queueLink } from '../../state/links';
   import { route } from '../../state/route.svelte';
   import ConsumerTable from '../consumers/ConsumerTable.svelte';
   import Delayed from '../messages/Delayed.svelte';
   import Follow from '../messages/Follow.svelte';
   import Head from '../messages/Head.svelte';
+  import IdStatus from '../messages/IdStatus.svelte';
   import KeyHistory from '../messages/KeyHistory.svelte';
   import Messages from '../messages/Messages.svelte';
   import Parked from '../messages/Parked.svelte';
   import Settings from '../settings/Settings.svelte';
   import Options from './Options.svelte';
+  import Partitions from './Partitions.svelte';
   import WhyBar from './WhyBar.svelte';
 
   let { queue, sub, view }: { queue: Queue; sub: Subscription; view: string } = $props();
 
-  const source = $derived({ queue: queue.name, sub: sub.name });
-  const stats = $derived(sub.stats);
+  const source = $derived({ queue: queue.name, sub: sub.name, partition: route.partition });
+  const part = $derived(sub.by_partition?.find((it) => it.partition === route.partition));
+  const stats = $derived(part?.stats ?? sub.stats);
+  /** Set while the screen shows the sums over all partitions. */
+  const breakdown = $derived(route.partition === undefined ? sub.by_partition : undefined);
+  const BY_POSITION = ['messages', 'live', 'key', 'parked', 'delayed'];
 
   const tabs = $derived(
     [
@@ -39,10 +46,24 @@
     state === 'parked' || state === 'delayed' ? queueLink(source, state) : queueLink(source, 'messages', { state });
 </script>
 
-<WhyBar {source} {stats} />
+<WhyBar {source} {stats} isSum={Boolean(breakdown)} />
 <Tabs label={t('queue.views')} look="line" current={view === 'key' ? 'messages' : view} {tabs} />
 
-{#if view === 'messages'}
+{#if part && !part.stats}
+  <Partitions rows={[part]} />
+{:else if breakdown && BY_POSITION.includes(view)}
+  {#if route.params.id}<IdStatus {source} id={route.params.id} />{/if}
+  <div class="row spread">
+    <p class="muted">{t('partition.choose')}</p>
+    {#if view === 'parked' && stats.parked > 0}
+      <div class="row">
+        <button class="danger" onclick={() => askToUnpark('discard', source)}>{t('parked.discardAll')}</button>
+        <button onclick={() => askToUnpark('redrive', source)}>{t('parked.redriveAll')}</button>
+      </div>
+    {/if}
+  </div>
+  <Partitions rows={breakdown} />
+{:else if view === 'messages'}
   <Messages {source} {stats} />
 {:else if view === 'live'}
   <Follow {source} />
@@ -61,5 +82,10 @@
 {:else}
   <StatTiles {stats} {hrefOf} />
   <RateCharts {source} />
-  <Head {source} />
+  {#if breakdown}
+    <h2>{t('partition.title')}</h2>
+    <Partitions rows={breakdown} />
+  {:else}
+    <Head {source} />
+  {/if}
 {/if}

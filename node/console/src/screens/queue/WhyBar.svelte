@@ -9,10 +9,15 @@
   import { poll } from '../../state/poll.svelte';
   import Cause from './Cause.svelte';
   import Cure from './Cure.svelte';
-  import { BUSY, isStalled, ranked } from './obstacles';
+  import { BUSY, isStalled, ranked, type Ranked } from './obstacles';
   import { sentence } from './sentence';
 
-  let { source, stats }: { source: Source; stats: Stats } = $props();
+  let { source, stats, isSum }: { source: Source; stats: Stats; isSum: boolean } = $props();
+
+  /** A sum over partitions has no message to show. */
+  const hasCause = (it: Ranked) =>
+    (it.position || (it.severity === 'bad' && it.kind !== 'unavailable')) &&
+    (!isSum || typeof it.partition === 'number');
 
   const explanation = poll(() => reads.explain(source));
 </script>
@@ -30,7 +35,7 @@
         <div class="row">
           <div class="grow">
             <strong>{main ? sentence(main) : t('why.fine')}</strong>
-            {#if main && (main.position || main.severity === 'bad')}<Cause {source} obstacle={main} />{/if}
+            {#if main && hasCause(main)}<Cause {source} obstacle={main} />{/if}
           </div>
           {#if main}<div class="row"><Cure {source} obstacle={main} isMain /></div>{/if}
         </div>

@@ -35,7 +35,7 @@ function merged(obstacles: Obstacle[]): Obstacle[] {
 
 /** How many messages an obstacle holds up. Those that are no fault, or follow from another, count none. */
 function size(it: Obstacle, stats: Figures): number {
-  if (it.kind === 'paused') return Infinity;
+  if (it.kind === 'paused' || it.kind === 'unavailable') return Infinity;
   if (it.kind === 'no_consumer') return stats.ready;
   if (isUnnamedKey(it) || ![...PARKED, ...FAILING].includes(it.kind)) return 0;
   return it.count + Number(BEHIND_ONE.includes(it.kind));
@@ -58,14 +58,14 @@ export type Ranked = Obstacle & { severity: 'bad' | 'warn' | 'info' | 'neutral' 
 
 /** The obstacles with the largest problem first, whatever order the API gives. Those that only inform are neutral. */
 export function ranked(obstacles: Obstacle[], stats: Figures): Ranked[] {
-  const troubles: Kind[] = ['paused', ...PARKED, ...FAILING];
+  const troubles: Kind[] = ['unavailable', 'paused', ...PARKED, ...FAILING];
   if (stats.ready > 0) troubles.push('no_consumer');
   troubles.push(...LIMITS);
   if (isStalled(stats)) troubles.push(...BUSY);
   const rank = ({ kind }: Obstacle) => (troubles.includes(kind) ? troubles.indexOf(kind) : troubles.length);
   const weight = (it: Obstacle) => size(it, stats) * (PARKED.includes(it.kind) ? PARKED_WEIGHT : 1);
   const severity = (kind: Kind) => {
-    if (PARKED.includes(kind)) return 'bad';
+    if (kind === 'unavailable' || PARKED.includes(kind)) return 'bad';
     if (LIMITS.includes(kind)) return 'info';
     return troubles.includes(kind) ? 'warn' : 'neutral';
   };

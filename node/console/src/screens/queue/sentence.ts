@@ -6,7 +6,10 @@ import { cluster } from '../../state/cluster.svelte';
 import { isUnnamedKey } from './obstacles';
 
 /** An obstacle in plain words. */
-export function sentence(it: Obstacle): string {
+export const sentence = (it: Obstacle): string =>
+  typeof it.partition === 'number' ? `${t('partition.named', { k: String(it.partition) })}: ${words(it)}` : words(it);
+
+function words(it: Obstacle): string {
   if (isUnnamedKey(it)) return t('why.keyAlone', { n: it.count });
   const key = keyLabel(it);
   return t(`why.${it.kind}`, {

@@ -59,10 +59,12 @@
         id={(it) => it.name}
         empty={contains ? undefined : t('overview.welcome')}
       >
-        {#snippet cells({ name, order, paused, subscriptions, stats })}
+        {#snippet cells({ name, order, paused, subscriptions, stats, partitions, unavailable_partitions })}
           <td class="wrap">
             <a class="strong" href={queueLink({ queue: name })}>{visible(name)}</a>
             {#if subscriptions > 1}<span class="badge neutral">{t('queues.subs', { n: subscriptions })}</span>{/if}
+            {#if partitions}<span class="badge neutral">{t('partition.count', { n: partitions })}</span>{/if}
+            {#if unavailable_partitions}<span class="badge bad">{t('partition.incomplete')}</span>{/if}
             {#if paused > 0}<span class="badge warn">{t('trouble.paused')}</span>{/if}
           </td>
           <td class="muted">{t(`choice.${order}`)}</td>

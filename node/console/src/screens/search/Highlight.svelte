@@ -31,6 +31,7 @@
 
 <Standing
   queue={source.queue}
+  partition={source.partition}
   {position}
   id={step.hasStatus ? text : content?.id}
   {progress}

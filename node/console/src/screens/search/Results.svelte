@@ -46,12 +46,16 @@
     <details class="notice warn" open={steps.length === 0}>
       <summary>{t('search.partial', { n: partial.length })}</summary>
       <ul>
-        {#each partial as { queue, subscription: sub } (`${queue}/${sub}`)}
+        {#each partial as { queue, subscription: sub, partition } (`${queue}/${sub}@${partition}`)}
           <li>
             <p>
-              {visible(placeOf({ queue, sub }))}:
-              <a href={queueLink({ queue, sub }, 'messages', { state: 'any', key: text })}>{t('search.byKey')}</a>,
-              <a href={queueLink({ queue, sub }, 'messages', { state: 'any', contains: text })}>{t('search.byBody')}</a>
+              {visible(placeOf({ queue, sub, partition }))}:
+              <a href={queueLink({ queue, sub, partition }, 'messages', { state: 'any', key: text })}>
+                {t('search.byKey')}
+              </a>,
+              <a href={queueLink({ queue, sub, partition }, 'messages', { state: 'any', contains: text })}>
+                {t('search.byBody')}
+              </a>
             </p>
           </li>
         {/each}

@@ -14,16 +14,16 @@ export interface Step {
   isExact: boolean;
 }
 
-export const idOf = ({ source, position }: Step): string => JSON.stringify([source.queue, source.sub, position]);
+export const idOf = ({ source, position }: Step): string => JSON.stringify([source, position]);
 
 /** Everything that a search found, in the order of publication. */
 export function timeline(text: string, found: Matches[]): Step[] {
-  const steps = found.flatMap(({ queue, subscription: sub, status, messages }) => {
+  const steps = found.flatMap(({ queue, subscription: sub, partition, status, messages }) => {
     const step = (progress: Progress & Pick<Status, 'position' | 'published_at'>, content?: Content): Step => {
       const names = content ? [content.id, content.key, ...Object.values(content.headers).flat()] : [text];
       const { position, published_at } = progress;
       const [hasStatus, isExact] = [progress === status, names.includes(text)];
-      return { source: { queue, sub }, position, published_at, progress, content, hasStatus, isExact };
+      return { source: { queue, sub, partition }, position, published_at, progress, content, hasStatus, isExact };
     };
     const others = messages.filter((it) => it.position !== status?.position).map((it) => step(it, it));
     return status
@@ -53,4 +53,5 @@ export function highlights(steps: Step[]): Step[] {
   return sorted.filter((it) => firsts.get(place(it)) === it || it.hasStatus);
 }
 
-export const placeOf = ({ queue, sub }: Source): string => (sub === 'default' ? queue : `${queue} / ${sub}`);
+export const placeOf = ({ queue, sub, partition }: Source): string =>
+  (sub === 'default' ? queue : `${queue} / ${sub}`) + (typeof partition === 'number' ? `@${partition}` : '');

@@ -46,6 +46,7 @@ impl Transaction {
     }
 
     pub(super) async fn commit(self, channel: u16, shared: &Shared, consumers: &mut Consumers) -> Result {
+        consumers.check_deferred()?;
         let mut messages = &self.messages[..];
         if planted(Bug::CommitInParts) && !messages.is_empty() {
             commit(shared, std::mem::take(&mut messages), Tolerance::Unroutable, |all| all)

@@ -203,24 +203,24 @@ impl Definitions {
         self.exchanges.iter().filter(|one| !one.spec.name.is_empty() && !one.spec.name.starts_with("amq."))
     }
 
-    /// Returns a warning if they cannot be stored.
-    async fn apply_policies(&self, vhost: &Vhost) -> Result<Option<String>, Vec<String>> {
+    /// Returns warnings if they cannot be stored, or if partitioned queues refuse them.
+    async fn apply_policies(&self, vhost: &Vhost) -> Result<Vec<String>, Vec<String>> {
         let is_here = |name: &str| namespace_of(name) == namespace_of(&vhost.name);
         let own: Vec<_> =
             self.policies.iter().filter(|it| it.vhost.as_deref().is_none_or(is_here)).cloned().collect();
         let needs = match own.is_empty() {
-            true => return Ok(None),
+            true => return Ok(Vec::new()),
             false if !vhost.is_current() => "format version 6",
             false => match vhost.store_policies(&[], &own).await {
-                Ok(()) => return reconcile::all(vhost).await.map(|_| None),
+                Ok(()) => return reconcile::all(vhost).await.map(|(_, refusals)| refusals),
                 Err(why) if why.code == ACCESS_REFUSED => "the admin permission",
                 Err(why) => return Err(vec![format!("policies of vhost '{}': {why}", vhost.name)]),
             },
         };
         let name = &vhost.name;
-        Ok(Some(format!(
+        Ok(vec![format!(
             "the policies of vhost '{name}' apply only to what is imported: storing them needs {needs}"
-        )))
+        )])
     }
 }
 

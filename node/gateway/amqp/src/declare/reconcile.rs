@@ -14,7 +14,7 @@ use super::policy::{Applied, Policies, Target};
 use super::queue::{OWNER_LABEL, expiry};
 use super::settings::settings;
 use super::vhost::{DURABLE_LABEL, POLICY_PREFIX, STORED_POLICY_LABEL, Vhost};
-use crate::exception::Result;
+use crate::exception::{PRECONDITION_FAILED, Result};
 
 type Labels = BTreeMap<String, String>;
 
@@ -127,15 +127,17 @@ pub(super) async fn exchange(vhost: &Vhost, stored: &Policies, current: &Exchang
     vhost.check(vhost.client.topology().replace_exchange(new).await).map(|()| true)
 }
 
-/// Goes through a whole virtual host. Returns how many queues and exchanges have changed.
-pub(super) async fn all(vhost: &Vhost) -> std::result::Result<u64, Vec<String>> {
-    let (client, topology) = (&vhost.client, vhost.client.topology());
+/// Goes through a whole virtual host. Returns how many queues and exchanges have changed, and the partitioned
+/// queues that refused their policy.
+pub(super) async fn all(vhost: &Vhost) -> std::result::Result<(u64, Vec<String>), Vec<String>> {
+    let client = vhost.first_partition();
+    let topology = client.topology();
     let listed = async {
         let lists = (vhost.check(topology.exchanges().await)?, vhost.check(client.queues().list().await)?);
         Result::Ok((vhost.stored_policies().await?, lists))
     };
     let (stored, (exchanges, queues)) = listed.await.map_err(|why| vec![why.to_string()])?;
-    let (mut changed, mut problems) = (0, Vec::new());
+    let (mut changed, mut problems, mut refusals) = (0, Vec::new(), Vec::new());
     let mut note = |kind, name: &str, result: Result<bool>| match result {
         Ok(has_changed) => changed += u64::from(has_changed),
         Err(why) => problems.push(format!("{}: {why}", vhost.describe(kind, name))),
@@ -148,7 +150,13 @@ pub(super) async fn all(vhost: &Vhost) -> std::result::Result<u64, Vec<String>> 
             let Some(found) = vhost.found(topology.queue(name).await)? else { return Ok(false) };
             queue(vhost, &stored, &found, Labels::new()).await
         };
-        note("queue", name, result.await);
+        let is_partitioned = async || client.queues().partitions(name).await.is_ok_and(|count| count > 0);
+        match result.await {
+            Err(why) if why.code == PRECONDITION_FAILED && is_partitioned().await => {
+                refusals.push(format!("{} keeps its settings: {why}", vhost.describe("queue", name)));
+            }
+            result => note("queue", name, result),
+        }
     }
-    if problems.is_empty() { Ok(changed) } else { Err(problems) }
+    if problems.is_empty() { Ok((changed, refusals)) } else { Err([problems, refusals].concat()) }
 }

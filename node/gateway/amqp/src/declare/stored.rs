@@ -80,5 +80,6 @@ pub async fn change_policies(
         return Err(vec!["policies need format version 6: run `quorate cluster upgrade finalize`".into()]);
     }
     vhost.store_policies(removed, added).await.map_err(|why| vec![why.to_string()])?;
-    reconcile::all(&vhost).await
+    let (changed, refusals) = reconcile::all(&vhost).await?;
+    if refusals.is_empty() { Ok(changed) } else { Err(refusals) }
 }

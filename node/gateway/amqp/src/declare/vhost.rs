@@ -53,6 +53,16 @@ impl Vhost {
         self.is_current.store(true, Ordering::Relaxed);
     }
 
+    /// For reading definitions without counts. Partition 0 has them all, so the others need not answer.
+    pub(crate) fn first_partition(&self) -> Client {
+        if self.is_current() { self.client.partition(0) } else { self.client.clone() }
+    }
+
+    /// The client for one partition, or for whole queues.
+    pub(crate) fn client_of(&self, partition: Option<u32>) -> Client {
+        partition.map_or_else(|| self.client.clone(), |partition| self.client.partition(partition))
+    }
+
     pub(crate) fn check<T>(&self, result: std::result::Result<T, Error>) -> Result<T> {
         result.map_err(|error| Exception::of(&error, &self.name))
     }

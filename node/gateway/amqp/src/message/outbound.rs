@@ -17,7 +17,7 @@ pub(crate) struct Outbound<'a> {
     pub(crate) properties: Cow<'a, [u8]>,
 }
 
-/// `with_lease` adds the position, the fencing token and the attempt as headers.
+/// `with_lease` adds the position, the fencing token, the attempt and any partition as headers.
 pub(crate) fn outbound(delivery: &Delivery<Bytes>, with_lease: bool) -> Outbound<'_> {
     let meta = &delivery.meta;
     let exchange = meta.header(EXCHANGE_HEADER).unwrap_or_default();
@@ -48,6 +48,9 @@ fn properties(delivery: &Delivery<Bytes>, with_lease: bool) -> Cow<'_, [u8]> {
         headers.insert("x-quorate-position".into(), number(delivery.position));
         headers.insert("x-quorate-token".into(), number(delivery.token));
         headers.insert("x-quorate-attempt".into(), number(delivery.attempt.into()));
+        if let Some(partition) = delivery.partition() {
+            headers.insert("x-quorate-partition".into(), number(partition.into()));
+        }
     }
     let headers = table::encode(&headers);
     properties[Property::Headers] = headers.as_deref();

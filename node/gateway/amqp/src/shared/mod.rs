@@ -84,6 +84,10 @@ impl Shared {
         format!("{prefix}{:016x}{:08x}", self.random.next_u64(), self.random.next_u64() as u32)
     }
 
+    pub(crate) fn random_below(&self, bound: u32) -> u32 {
+        (self.random.next_u64() % u64::from(bound)) as u32
+    }
+
     pub(crate) fn supports(&self, capability: &str) -> bool {
         let all = self.peer.inner().get("capabilities").and_then(AMQPValue::as_field_table);
         all.and_then(|all| all.inner().get(capability)) == Some(&AMQPValue::Boolean(true))
@@ -91,10 +95,15 @@ impl Shared {
 
     /// A queue that is not exclusive to another connection.
     pub(crate) async fn queue(&self, name: &str) -> Result<DeclaredQueue> {
-        let mut queue = self.vhost.check(self.vhost.client.topology().queue(name).await)?;
+        self.queue_through(&self.vhost.client, name).await
+    }
+
+    /// The same, with the counts of the partitions that `client` reaches.
+    pub(crate) async fn queue_through(&self, client: &Client, name: &str) -> Result<DeclaredQueue> {
+        let mut queue = self.vhost.check(client.topology().queue(name).await)?;
         if queue.options.labels.get(OWNER_LABEL).is_some_and(|owner| self.process.is_stale(owner)) {
             self.process.release(&self.vhost, name).await;
-            queue = self.vhost.check(self.vhost.client.topology().queue(name).await)?;
+            queue = self.vhost.check(client.topology().queue(name).await)?;
         }
         match queue.options.labels.get(OWNER_LABEL) {
             Some(owner) if *owner != self.id => Err(RESOURCE_LOCKED.with(format!(

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use crate::limits::{JOINED_BYTES_MAX, JOINED_MESSAGES_MAX};
 use crate::message::KEYED;
 use crate::ops::append::{self, Messages};
+use crate::ops::split;
 use crate::quotas;
 use crate::reply::PositionRun;
 use crate::store::{Store, StoreError};
@@ -72,6 +73,9 @@ pub(in crate::ops) fn admits<S: Store>(
         let Some(target) = target(tx, *queue)? else { return Ok(false) };
         rows += target.rows(*messages);
         bytes += messages.bytes.len() as u64;
+        if !matches!(split::homes(tx, *queue, *messages), Ok(None)) {
+            return Ok(false);
+        }
     }
     // What deferred acknowledgements free is not counted, so this errs towards the usual way.
     Ok(rows < tx.room(1) && quotas::check_bytes(tx.namespace(namespace)?, bytes).is_ok())

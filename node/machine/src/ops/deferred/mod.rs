@@ -23,7 +23,7 @@ use crate::tx::Tx;
 use crate::versions::BATCHED;
 
 pub(super) use appends::{admits, push};
-pub(super) use names::queue;
+pub(super) use names::whole_queue;
 
 /// What was answered and is not written yet.
 #[derive(Default)]
@@ -55,7 +55,7 @@ pub(crate) fn apply<S: Store>(tx: &mut Tx<'_, S>, op: Op) -> Done {
         Err(Stop::Store(error)) => Err(error.into()),
         Ok(None) | Err(Stop::Refused(_)) => {
             write(tx)?;
-            op.apply(tx)
+            super::partition_queue::apply(tx, op)
         }
     }
 }

@@ -12,7 +12,7 @@ const REMEMBERED_MAX: usize = 16;
 #[derive(Default)]
 pub(super) struct Names {
     namespaces: Known<(), u32>,
-    queues: Known<u32, QueueId>,
+    queues: Known<u32, (QueueId, u32)>,
     subs: Known<QueueId, SubId>,
 }
 
@@ -37,9 +37,17 @@ pub(super) fn namespace<S: Store>(tx: &mut Tx<'_, S>, name: &str) -> Result<u32,
     find(&mut tx.deferred.names.namespaces, ((), name), || lookup::namespace(&tx.rows, name))
 }
 
-pub(in crate::ops) fn queue<S: Store>(tx: &mut Tx<'_, S>, space: &str, name: &str) -> Result<QueueId, Stop> {
+pub(super) fn queue<S: Store>(tx: &mut Tx<'_, S>, space: &str, name: &str) -> Result<QueueId, Stop> {
+    Ok(lookup::in_partition(whole_queue(tx, space, name)?, space, name)?)
+}
+
+pub(in crate::ops) fn whole_queue<S: Store>(
+    tx: &mut Tx<'_, S>,
+    space: &str,
+    name: &str,
+) -> Result<(QueueId, u32), Stop> {
     let parent = namespace(tx, space)?;
-    find(&mut tx.deferred.names.queues, (parent, name), || lookup::queue(&tx.rows, space, name))
+    find(&mut tx.deferred.names.queues, (parent, name), || lookup::whole_queue(&tx.rows, space, name))
 }
 
 pub(super) fn sub<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, name: &str) -> Result<SubId, Stop> {

@@ -9,7 +9,7 @@ use crate::error::Stop;
 use crate::limits::TRANSACTION_REACH_MAX;
 use crate::ops::append::Messages;
 use crate::ops::transact::{check_session, committed, receipt};
-use crate::ops::{Range, put, require};
+use crate::ops::{Range, put, require, split};
 use crate::reply::{Placed, Reply, Settled, Transacted};
 use crate::store::Store;
 use crate::tx::Tx;
@@ -45,10 +45,11 @@ pub(super) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Resu
     if let Some(receipt) = receipt(tx, command)? {
         return Ok(Some(Reply::Transacted(receipt)));
     }
+    split::check_keys(tx, namespace, command)?;
     let mut publishes = Vec::with_capacity(command.publish.len());
     for PublishTo { queue, lengths, messages: bytes, attributes } in &command.publish {
         let messages = Messages::new(lengths, bytes, *attributes, command.producer);
-        publishes.push((names::queue(tx, &command.namespace, queue)?, messages));
+        publishes.push((names::whole_queue(tx, &command.namespace, queue)?.0, messages));
     }
     let put_bytes = command.put.iter().map(|put| (put.key.len() + put.value.len()) as u64).sum();
     if !appends::admits(tx, namespace, &publishes, put_bytes)? {

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use quorate_client::{
-    Client, Consumer, Delivery, DeliveryOrder, Error, Producer, ReceiveError, SubscriptionSettings, Working,
+    Client, Consumer, Delivery, DeliveryOrder, Error, Pending, Producer, QueueSettings, ReceiveError,
+    SubscriptionSettings, Working,
 };
 use serde_json::{Value, json};
 
 use crate::handlers::{self, Jobs};
-use crate::wire::{self, Format, list, millis, number, text};
+use crate::wire::{self, Format, Lease, list, millis, number, text};
 
 type Answer = Result<Value, Error>;
 
@@ -17,7 +18,7 @@ pub(crate) struct Driver {
     producer: Option<Producer<Value, Format>>,
     consumer: Option<Consumer<Value, Format>>,
     worker: Option<Working>,
-    held: BTreeMap<u64, Delivery<Value>>,
+    held: BTreeMap<Lease, Delivery<Value>>,
     jobs: Jobs,
 }
 
@@ -38,7 +39,7 @@ impl Driver {
     }
 
     pub(crate) async fn run(&mut self, command: &Value) -> Answer {
-        let (queue, token) = (wire::queue(&self.client, command), || number(&command["token"]));
+        let (queue, lease) = (wire::queue(&self.client, command), || wire::lease(command));
         let wait = || millis(&command["wait_ms"]).expect("a time to wait");
         Ok(match text(&command["op"]) {
             "create" => self.create(command).await?,
@@ -47,7 +48,8 @@ impl Driver {
                 json!({ "length": it.length, "ready": it.ready, "leased": it.leased, "parked": it.parked })
             }
             "get" => {
-                let entry = self.client.kv().get(text(&command["key"])).await?;
+                let bound = wire::partition(command).map(|it| self.client.partition(it));
+                let entry = bound.as_ref().unwrap_or(&self.client).kv().get(text(&command["key"])).await?;
                 entry.map(|it| json!({ "value": wire::base64(&it.value), "version": it.version })).into()
             }
             "producer" => {
@@ -69,10 +71,10 @@ impl Driver {
             "next" => tokio::time::timeout(wait(), self.next()).await.unwrap_or(Ok(Value::Null))?,
             "settle" => {
                 // Settling consumes a delivery, so in Rust it is the compiler that rejects a second settle.
-                let delivery = self.held.remove(&token()).ok_or(Error::StaleLease { position: 0 })?;
+                let delivery = self.held.remove(&lease()).ok_or(Error::StaleLease { position: 0 })?;
                 delivery.settle(wire::outcome(command)).await?.into()
             }
-            "extend" => self.held[&token()].extend(millis(&command["by_ms"])).await?.into(),
+            "extend" => self.held[&lease()].extend(millis(&command["by_ms"])).await?.into(),
             "commit" => self.commit(list(&command["steps"])).await?,
             "request" => queue.request(wire::message(command), wait()).await?,
             "worker" => {
@@ -80,7 +82,7 @@ impl Driver {
                 Value::Null
             }
             "finish" => {
-                let handler = self.jobs.lock().remove(&token()).expect("a running job");
+                let handler = self.jobs.lock().remove(&lease()).expect("a running job");
                 handler.send(command.clone()).expect("a waiting handler");
                 Value::Null
             }
@@ -99,7 +101,11 @@ impl Driver {
             lease: millis(&command["lease_ms"]),
             ..Default::default()
         };
-        Ok(self.client.queues().create(text(&command["queue"]), settings).await?.created.into())
+        let [partitions, shards] =
+            ["partitions", "shards"].map(|it| command[it].as_u64().unwrap_or(0) as u32);
+        let (queues, name) = (self.client.queues(), text(&command["queue"]));
+        let new = queues.create_partitioned(name, partitions, shards, settings, QueueSettings::default());
+        Ok(new.await?.created.into())
     }
 
     async fn publish(&self, command: &Value) -> Answer {
@@ -112,8 +118,11 @@ impl Driver {
             sent.push(producer.send(wire::message(message)).await);
         }
         for pending in sent {
+            let partition = pending.as_ref().ok().and_then(Pending::partition);
             results.push(match async { pending?.await }.await {
-                Ok(receipt) => json!({ "position": receipt.position, "duplicate": receipt.duplicate }),
+                Ok(it) => {
+                    wire::placed(json!({ "position": it.position, "duplicate": it.duplicate }), partition)
+                }
                 Err(error) => wire::failure(&error),
             });
         }
@@ -130,13 +139,13 @@ impl Driver {
             other => other?,
         };
         let described = wire::delivery(&delivery);
-        self.held.insert(delivery.token, delivery);
+        self.held.insert((delivery.partition(), delivery.token), delivery);
         Ok(described)
     }
 
     async fn commit(&self, steps: &[Value]) -> Answer {
         let tx = steps.iter().fold(self.client.transaction(), |tx, step| match text(&step["op"]) {
-            "ack" => tx.ack(&self.held[&number(&step["token"])]),
+            "ack" => tx.ack(&self.held[&wire::lease(step)]),
             _ => wire::step(&self.client, tx, step),
         });
         let done = tx.commit().await?;

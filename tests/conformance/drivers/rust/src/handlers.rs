@@ -10,18 +10,18 @@ use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use crate::wire::{self, list, millis, text};
+use crate::wire::{self, Lease, list, millis, text};
 
-/// The handlers that wait for `finish`, by token.
-pub(crate) type Jobs = Arc<Mutex<BTreeMap<u64, oneshot::Sender<Value>>>>;
+/// The handlers that wait for `finish`, by lease.
+pub(crate) type Jobs = Arc<Mutex<BTreeMap<Lease, oneshot::Sender<Value>>>>;
 
 /// A worker cancels a handler by dropping it.
-struct Waiting(Jobs, u64);
+struct Waiting(Jobs, Lease);
 
 impl Drop for Waiting {
     fn drop(&mut self) {
         if self.0.lock().remove(&self.1).is_some() {
-            println!("{}", json!({ "cancelled": self.1 }));
+            println!("{}", json!({ "cancelled": self.1.1 }));
         }
     }
 }
@@ -29,13 +29,14 @@ impl Drop for Waiting {
 /// Reports the job, and does what `finish` says.
 pub(crate) async fn remote(jobs: Jobs, job: Job<Value>) -> Result<Handled, String> {
     let (finish, finished) = oneshot::channel();
-    jobs.lock().insert(job.token, finish);
-    let _waiting = Waiting(jobs, job.token);
+    jobs.lock().insert((job.partition(), job.token), finish);
+    let _waiting = Waiting(jobs, (job.partition(), job.token));
     println!("{}", json!({ "job": wire::delivery(&job) }));
     let command = finished.await.map_err(|error| error.to_string())?;
     sleep(millis(&command["work_ms"]).unwrap_or_default()).await;
     let add = |tx, step| wire::step(&job.client(), tx, step);
-    let steps = || list(&command["steps"]).iter().fold(job.transaction(), add);
+    let start = || if command["local"] == true { job.local().transaction() } else { job.transaction() };
+    let steps = || list(&command["steps"]).iter().fold(start(), add);
     if let Some(progress) = command.get("progress") {
         job.progress(progress).await.map_err(|error| error.to_string())?;
     }

@@ -59,6 +59,24 @@ pub(crate) fn number(value: &Value) -> u64 {
     value.as_u64().expect("a number")
 }
 
+pub(crate) fn partition(command: &Value) -> Option<u32> {
+    command["partition"].as_u64().map(|it| it as u32)
+}
+
+/// A token, and the partition in which it counts.
+pub(crate) type Lease = (Option<u32>, u64);
+
+pub(crate) fn lease(command: &Value) -> Lease {
+    (partition(command), number(&command["token"]))
+}
+
+pub(crate) fn placed(mut fields: Value, partition: Option<u32>) -> Value {
+    if let Some(partition) = partition {
+        fields["partition"] = partition.into();
+    }
+    fields
+}
+
 pub(crate) fn millis(value: &Value) -> Option<Duration> {
     value.as_u64().map(Duration::from_millis)
 }
@@ -96,13 +114,13 @@ pub(crate) fn message(given: &Value) -> Message<Value> {
         ttl: millis(&given["ttl_ms"]),
         priority: given["priority"].as_u64().unwrap_or(0) as u8,
     };
-    Message { value: given["value"].clone(), meta }
+    partition(given).into_iter().fold(Message { value: given["value"].clone(), meta }, Message::partition)
 }
 
 pub(crate) fn delivery(delivery: &Delivery<Value>) -> Value {
     let meta = &delivery.meta;
     let headers: Map<_, _> = meta.headers.iter().map(|(name, value)| (name.clone(), base64(value))).collect();
-    json!({
+    let fields = json!({
         "position": delivery.position,
         "token": delivery.token,
         "attempt": delivery.attempt,
@@ -112,7 +130,8 @@ pub(crate) fn delivery(delivery: &Delivery<Value>) -> Value {
         "subject": meta.subject,
         "headers": headers,
         "priority": meta.priority,
-    })
+    });
+    placed(fields, delivery.partition())
 }
 
 pub(crate) fn outcome(command: &Value) -> Outcome {

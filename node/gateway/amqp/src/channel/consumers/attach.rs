@@ -32,17 +32,18 @@ impl Consumers {
         if self.find(&tag).is_some() {
             return Err(NOT_ALLOWED.with(format!("attempt to reuse consumer tag '{tag}'")));
         }
-        let rules = Consuming::of(&self.shared.queue(queue).await?, arguments)?;
+        let declared = self.shared.queue_through(&self.shared.vhost.first_partition(), queue).await?;
+        let rules = Consuming::of(&declared, arguments)?;
         let state = State::Consuming { tag: tag.clone(), no_ack: consume.no_ack, prefetch: self.prefetch };
         let is_for_replies = consume.queue.as_str() == REPLY_TO;
-        let id = self.attach(queue, state, rules, consume.exclusive || is_for_replies).await?;
+        let id = self.attach((queue, None), state, rules, consume.exclusive || is_for_replies).await?;
         self.replies = is_for_replies.then_some(id).or(self.replies);
         Ok(tag)
     }
 
     pub(super) async fn attach(
         &mut self,
-        queue: &str,
+        (queue, partition): (&str, Option<u32>),
         state: State,
         rules: Consuming,
         is_exclusive: bool,
@@ -51,8 +52,8 @@ impl Consumers {
         let share = share.map_err(|_| {
             PRECONDITION_FAILED.with(format!("a connection has at most {CONSUMERS_MAX} consumers"))
         })?;
-        let builder =
-            vhost.client.raw_queue(queue).consumer().credit(state.credit(self.global_prefetch).unwrap_or(1));
+        let credit = state.credit(self.global_prefetch).unwrap_or(1);
+        let builder = vhost.client_of(partition).raw_queue(queue).consumer().credit(credit);
         let discards = vhost.is_current() && rules.discards();
         let builder = if discards { builder.discard_parked() } else { builder };
         let builder = builder.priority(rules.priority).buffer_limit(self.shared.memory.clone());
@@ -76,6 +77,7 @@ impl Consumers {
         let source = Source {
             session,
             queue: queue.into(),
+            partition,
             name,
             refresh: (Instant::now(), None),
             discards,

@@ -1,5 +1,6 @@
 //! Sends deliveries, and keeps their leases.
 
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -209,7 +210,7 @@ impl Source {
             self.session.set_discard_parked(self.discards);
         }
         if answer.is_none() && self.held > 0 && now - *asked >= REFRESH_INTERVAL {
-            let (topology, queue) = (shared.vhost.client.topology(), std::sync::Arc::clone(&self.queue));
+            let (topology, queue) = (shared.vhost.first_partition().topology(), Arc::clone(&self.queue));
             let task = tokio::spawn(async move { topology.queue(&queue).await.ok() });
             self.refresh = (now, Some(AbortOnDropHandle::new(task)));
         }

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_client::{Delivery, DeliveryOrder, Error};
+use futures::{StreamExt as _, stream};
+use quorate_client::{DeclaredQueue, Delivery, DeliveryOrder, Error};
 use quorate_terms::limits::TOTAL_CREDIT_MAX;
 use tokio::time::timeout;
 
@@ -17,28 +18,97 @@ use crate::exception::{PRECONDITION_FAILED, Result};
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// After so many checks the queue counts as empty.
 const CHECKS_MAX: usize = 200;
+/// After this long without a count of the whole queue, the partitions that answer are used.
+const COUNT_WAIT: Duration = Duration::from_secs(2);
+/// After this long without an answer, the remaining partitions count as empty.
+const PARTITION_WAIT: Duration = Duration::from_secs(5);
 
 impl Consumers {
     /// Sends `basic.get-ok`, and returns false if there is no message.
     pub(crate) async fn get(&mut self, name: &str, no_ack: bool) -> Result<bool> {
-        let queue = self.shared.use_queue(name).await?;
+        let counted = timeout(COUNT_WAIT, self.shared.use_queue(name)).await.ok().transpose()?;
         // Polling an empty queue writes nothing to the log.
+        if counted.as_ref().is_some_and(|queue| waiting(queue) == 0) {
+            return Ok(false);
+        }
+        let partitions = match self.poller(name, None).map(|(_, source)| source.session.partitions()) {
+            Some(partitions) => partitions,
+            None => self.shared.vhost.check(self.shared.vhost.client.queues().partitions(name).await)?,
+        };
+        if partitions > 0 {
+            return self.get_from_any(name, partitions, counted, no_ack).await;
+        }
+        let queue = match counted {
+            Some(queue) => queue,
+            None => self.shared.use_queue(name).await?,
+        };
         let Some(further) = waiting(&queue).checked_sub(1) else { return Ok(false) };
-        let settings = queue.info.default_subscription.clone().unwrap_or_default();
-        if settings.auto_ack {
+        self.get_from(&queue, None, further, no_ack).await
+    }
+
+    /// Tries one partition at a time, since credit in all would lease a message in each. Unless the queue
+    /// was `counted`, one may be down, so they are tried in the order in which they answer.
+    async fn get_from_any(
+        &mut self,
+        name: &str,
+        partitions: u32,
+        counted: Option<DeclaredQueue>,
+        no_ack: bool,
+    ) -> Result<bool> {
+        let at_once = if counted.is_some() { 1 } else { partitions as usize };
+        let queue = match counted {
+            Some(queue) => queue,
+            None => self.shared.queue_through(&self.shared.vhost.first_partition(), name).await?,
+        };
+        // The random start starves no partition.
+        let (client, first) = (self.shared.vhost.client.clone(), self.shared.random_below(partitions));
+        let ask = move |partition| {
+            let topology = client.partition(partition).topology();
+            async move { (partition, topology.queue(name).await) }
+        };
+        let order = stream::iter((first..partitions).chain(0..first));
+        let mut answers = order.map(ask).buffer_unordered(at_once).boxed();
+        while let Ok(Some((partition, answer))) = timeout(PARTITION_WAIT, answers.next()).await {
+            let here = waiting(&self.shared.vhost.check(answer)?);
+            if here > 0
+                && self.get_from(&queue, Some(partition), here.max(waiting(&queue)) - 1, no_ack).await?
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn poller(&self, name: &str, partition: Option<u32>) -> Option<(&u64, &Source)> {
+        self.sources.iter().find(|(_, source)| {
+            matches!(source.state, State::Polling { .. })
+                && (&*source.queue, source.partition) == (name, partition)
+        })
+    }
+
+    async fn get_from(
+        &mut self,
+        queue: &DeclaredQueue,
+        partition: Option<u32>,
+        further: u32,
+        no_ack: bool,
+    ) -> Result<bool> {
+        let name = queue.info.name.as_str();
+        if queue.info.default_subscription.as_ref().is_some_and(|settings| settings.auto_ack) {
             return Err(PRECONDITION_FAILED
                 .with("basic.get does not work on a queue that acknowledges automatically"));
         }
-        let is_it = |source: &Source| matches!(source.state, State::Polling { .. }) && *source.queue == *name;
-        let id = match self.sources.iter().find(|(_, source)| is_it(source)) {
+        let id = match self.poller(name, partition) {
             Some((id, source)) => {
                 source.session.set_credit(source.held + 1);
                 *id
             }
             None => {
                 // With total order, an idle session would keep other consumers waiting.
-                let state = State::Polling { lingers: settings.order != DeliveryOrder::Total };
-                self.attach(name, state, Consuming::of(&queue, &Arguments::default())?, false).await?
+                let order = queue.info.default_subscription.as_ref().map(|settings| settings.order);
+                let state = State::Polling { lingers: order != Some(DeliveryOrder::Total) };
+                let rules = Consuming::of(queue, &Arguments::default())?;
+                self.attach((name, partition), state, rules, false).await?
             }
         };
         let Some(source) = self.sources.get_mut(&id) else { return Ok(false) };
@@ -57,7 +127,7 @@ impl Source {
                 return Ok(next.transpose()?);
             }
             // Another consumer was faster, or the message has to wait for its turn.
-            let all = vhost.client.subscriptions(&*self.queue).consumers("").await?;
+            let all = vhost.client_of(self.partition).subscriptions(&*self.queue).consumers("").await?;
             let own = all.iter().find(|one| one.name == self.name);
             if own.is_some_and(|own| {
                 own.credit > self.held.min(TOTAL_CREDIT_MAX - 1) && own.leased <= self.held.into()

@@ -1,7 +1,7 @@
 //! A channel's consumer sessions, and the deliveries that it holds.
 //!
 //! A session outlives its AMQP consumer while deliveries of it are unacknowledged. `basic.get` has passive
-//! sessions of its own.
+//! sessions of its own. Deliveries are known by their tags, since positions repeat between partitions.
 
 mod attach;
 mod deliver;
@@ -48,6 +48,8 @@ pub(super) struct Consumers {
 struct Source {
     session: Consumer<Bytes, Raw>,
     queue: Arc<str>,
+    /// Set if the session is limited to one partition, as those of `basic.get` are.
+    partition: Option<u32>,
     /// The session's name in listings.
     name: String,
     state: State,

@@ -81,6 +81,19 @@ impl Consumers {
         self.deferred.values().any(|(verdict, _)| *verdict != Verdict::Requeue)
     }
 
+    /// A commit is one log entry, so what it settles must be in one partition. Queues without partitions are
+    /// in partition 0.
+    pub(crate) fn check_deferred(&self) -> Result {
+        let settled = self.deferred.iter().filter(|(_, (verdict, _))| *verdict != Verdict::Requeue);
+        let mut places = settled.map(|(tag, (_, held))| (tag, held.delivery.partition().unwrap_or(0)));
+        let Some((tag, partition)) = places.next() else { return Ok(()) };
+        let Some((other_tag, other)) = places.find(|(_, other)| *other != partition) else { return Ok(()) };
+        Err(PRECONDITION_FAILED.with(format!(
+            "a transaction acknowledges messages of one partition only, but delivery {tag} is from partition \
+             {partition} and delivery {other_tag} from partition {other}; commit after each acknowledgement"
+        )))
+    }
+
     /// Requeues follow the commit, since a crash requeues those messages too.
     pub(crate) fn add_deferred(&self, transaction: Transaction) -> Transaction {
         self.deferred.values().fold(transaction, |all, (verdict, held)| match verdict {

@@ -1,15 +1,20 @@
 //! Queue administration and inspection.
 
+mod partitions;
+
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use futures::future::join_all;
 use quorate_proto::v1;
 use quorate_terms::limits::PAGE_MAX;
 
 use crate::answers::{
-    CreatedQueue, MessageEvent, MessageState, Peeked, ProducerSession, QueueCheck, QueueInfo, QueueStat,
+    CreatedQueue, MessageEvent, MessageState, Peeked, ProducerSession, QueueCheck, QueueDetails, QueueInfo,
+    QueueStat,
 };
 use crate::calls::Caller;
 use crate::error::Error;
+use crate::partitioned::{change_all, each, found_in_any};
 use crate::reader::Reader;
 use crate::select::{Selector, Start};
 use crate::settings::{NewQueue, QueueSettings};
@@ -82,6 +87,11 @@ impl From<&str> for Which {
 
 /// Manages the queues of one namespace. Reads are linearizable.
 ///
+/// On a partitioned queue, statistics are sums of figures from different instants, and a partition that does
+/// not respond is an error. What takes or returns positions ([`Queues::peek`], [`Queues::parked`],
+/// [`Queues::trace`], [`Which::At`], [`Start::Position`]) fails with `PARTITION_REQUIRED` unless the client
+/// is bound to a partition.
+///
 /// ```no_run
 /// # use std::time::Duration;
 /// # use quorate_client::{Client, Error, QueueSettings, Retain};
@@ -121,19 +131,7 @@ impl Queues {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`; [`Error::NoLeader`].
     pub async fn list(&self) -> Result<Vec<QueueInfo>, Error> {
-        let deadline = self.calls.deadline();
-        let mut queues: Vec<QueueInfo> = Vec::new();
-        loop {
-            let after = queues.last().map(|queue| queue.name.clone()).unwrap_or_default();
-            let request = v1::ListQueuesRequest { namespace: self.calls.namespace(), after, limit: 0 };
-            let page = self.calls.read_by(deadline, request).await?;
-            let more = page.more && !page.queues.is_empty();
-            let index = page.applied_index;
-            queues.extend(page.queues.into_iter().map(|queue| QueueInfo::from_wire(queue, index)));
-            if !more {
-                return Ok(queues);
-            }
-        }
+        self.list_details().await?.into_iter().map(QueueDetails::complete).collect()
     }
 
     /// Returns a queue with its settings and statistics.
@@ -141,10 +139,7 @@ impl Queues {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`; [`Error::NoLeader`].
     pub async fn show(&self, name: &str) -> Result<QueueInfo, Error> {
-        let request =
-            v1::ShowQueueRequest { namespace: self.calls.namespace(), name: name.to_owned(), check: false };
-        let shown = self.calls.read(request).await?;
-        QueueInfo::expected(shown.queue, shown.applied_index)
+        self.details(name).await?.complete()
     }
 
     /// Checks a queue's forward rules and routes: for a deleted target, a cycle, or an owner who lost a
@@ -153,9 +148,23 @@ impl Queues {
     /// # Errors
     /// Same as [`Queues::show`].
     pub async fn check(&self, name: &str) -> Result<QueueCheck, Error> {
-        let request =
-            v1::ShowQueueRequest { namespace: self.calls.namespace(), name: name.to_owned(), check: true };
-        let v1::ShowQueueResponse { warnings, forwarded_from, .. } = self.calls.read(request).await?;
+        let ask = |calls: Caller| async move {
+            calls
+                .read(v1::ShowQueueRequest { namespace: calls.namespace(), name: name.into(), check: true })
+                .await
+        };
+        let v1::ShowQueueResponse { mut warnings, forwarded_from, queue, .. } =
+            ask(self.calls.clone()).await?;
+        let partitions = queue.filter(|_| self.calls.bound().is_none()).map_or(0, |queue| queue.partitions);
+        // Each partition knows only its own blocked outboxes.
+        for (partition, shown) in (0..).zip(join_all(each(&self.calls, partitions).map(ask)).await) {
+            let failed = |error| vec![format!("partition {partition} could not be checked: {error}")];
+            for warning in shown.map_or_else(failed, |shown| shown.warnings) {
+                if !warnings.contains(&warning) {
+                    warnings.push(warning);
+                }
+            }
+        }
         Ok(QueueCheck { warnings, forwarded_from })
     }
 
@@ -201,8 +210,8 @@ impl Queues {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`; [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn purge(&self, name: &str) -> Result<(), Error> {
-        let request = v1::PurgeQueueRequest { namespace: self.calls.namespace(), name: name.to_owned() };
-        self.calls.change(request).await.map(drop)
+        let request = |namespace, _: u32| v1::PurgeQueueRequest { namespace, name: name.to_owned() };
+        change_all(&self.calls, request).await.map(drop)
     }
 
     /// Cancels a delayed message that is not due yet.
@@ -231,14 +240,14 @@ impl Queues {
 
     async fn change_time(&self, queue: &str, message: Which, deliver_at_ms: u64) -> Result<(), Error> {
         let (position, id) = message.named();
-        let request = v1::RescheduleRequest {
-            namespace: self.calls.namespace(),
-            queue: queue.to_owned(),
-            position,
-            deliver_at_ms,
-            id,
+        let change = |calls: Caller| {
+            let (namespace, queue, id) = (calls.namespace(), queue.to_owned(), id.clone());
+            let request = v1::RescheduleRequest { namespace, queue, position, deliver_at_ms, id };
+            async move { calls.change(request).await.map(drop) }
         };
-        self.calls.change(request).await.map(drop)
+        let Err(error) = change(self.calls.clone()).await else { return Ok(()) };
+        let partitions = error.partitions().filter(|_| !id.is_empty()).ok_or(error)?;
+        found_in_any(join_all(each(&self.calls, partitions).map(change)).await)
     }
 
     /// Returns messages in position order without leasing them.
@@ -318,7 +327,8 @@ impl Queues {
         Reader::new(self.calls.clone(), queue, start, count, follow)
     }
 
-    /// Lists the namespace's producer sessions, sorted by name.
+    /// Lists the namespace's producer sessions, sorted by name. Each partition has its own; an unbound client
+    /// lists those of partition 0.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`; [`Error::NoLeader`].
@@ -342,12 +352,7 @@ impl Queues {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `UNKNOWN_SUBSCRIPTION`; [`Error::NoLeader`].
     pub async fn stat(&self, queue: &str, subscription: &str) -> Result<QueueStat, Error> {
-        let request = v1::StatRequest {
-            namespace: self.calls.namespace(),
-            queue: queue.to_owned(),
-            subscription: subscription.to_owned(),
-        };
-        Ok(QueueStat::from_wire(self.calls.read(request).await?))
+        Ok(self.stat_with_transit(queue, subscription).await?.0)
     }
 }
 
@@ -361,5 +366,6 @@ pub(crate) fn create_request(
         name: name.to_owned(),
         default_subscription: Some(new.default_subscription.to_wire()?),
         settings: Some(new.settings.to_wire()?),
+        partitions: 0,
     })
 }

@@ -1,7 +1,8 @@
-//! Reads a queue like a log, without leasing messages.
+//! One stream of stored messages, which resumes after a leader change.
 
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::task::Poll;
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
@@ -22,7 +23,7 @@ use crate::status::{Verdict, judge};
 /// After so long without a word the leader is asked whether it is there.
 const IDLE: Duration = Duration::from_secs(2);
 
-/// A stored message, returned by a [`Reader`].
+/// A stored message, returned by a [`Reader`](super::Reader).
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Start};
@@ -66,20 +67,8 @@ impl StoredMessage {
     }
 }
 
-/// Reads a queue's stored messages in position order. Resumes automatically after a leader change.
-///
-/// ```no_run
-/// # use quorate_client::{Client, Error, Start};
-/// # async fn example(client: Client) -> Result<(), Error> {
-/// let mut reader = client.queues().read("orders", Start::Earliest, 0, true);
-/// while let Some(message) = reader.next().await {
-///     let message = message?;
-///     println!("{}: {} bytes", message.position, message.body.len());
-/// }
-/// # Ok(())
-/// # }
-/// ```
-pub struct Reader {
+/// Reads an unpartitioned queue, or one partition.
+pub(crate) struct Log {
     calls: Caller,
     request: v1::ReadRequest,
     stream: Option<Streaming<v1::ReadResponse>>,
@@ -90,10 +79,11 @@ pub struct Reader {
     /// Where the next part begins; 0 before the first one.
     next: u64,
     backoff: Backoff,
+    has_begun: bool,
     ended: bool,
 }
 
-impl Reader {
+impl Log {
     pub(crate) fn new(calls: Caller, queue: &str, start: Start, count: u64, follow: bool) -> Self {
         let request = v1::ReadRequest {
             namespace: calls.namespace(),
@@ -111,24 +101,16 @@ impl Reader {
             missing: VecDeque::new(),
             next: 0,
             backoff: Backoff::new(),
+            has_begun: false,
             ended: false,
         }
     }
 
-    /// Returns the next message, or `None` at the end. A following reader waits at the end of the queue
-    /// instead. Cancel safe.
-    ///
-    /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `OUT_OF_RANGE` (a position beyond the end) or
-    /// `INVALID`; [`Error::NoLeader`] if no leader is found within the client's timeout. After an error, the
-    /// next call retries from the same position.
-    pub async fn next(&mut self) -> Option<Result<StoredMessage, Error>> {
+    /// See [`Reader::next`](super::Reader::next).
+    pub(crate) async fn next(&mut self) -> Option<Result<StoredMessage, Error>> {
         loop {
-            if let Some(stored) = self.ready.pop_front() {
-                return Some(self.take(stored));
-            }
-            if self.ended {
-                return None;
+            if let Poll::Ready(next) = self.try_next() {
+                return next;
             }
             if let Err(error) = self.fill().await {
                 return Some(Err(error));
@@ -136,11 +118,32 @@ impl Reader {
         }
     }
 
-    /// Positions after the last message read that are known to be no longer stored. Use it for trailing gaps,
-    /// which no [`StoredMessage::missing`] reports.
-    pub fn missing(&self) -> impl Iterator<Item = Range<u64>> {
+    /// Pending if [`Log::fill`] has to be called first.
+    pub(super) fn try_next(&mut self) -> Poll<Option<Result<StoredMessage, Error>>> {
+        match self.ready.pop_front() {
+            Some(stored) => Poll::Ready(Some(self.take(stored))),
+            None if self.ended => Poll::Ready(None),
+            None => Poll::Pending,
+        }
+    }
+
+    /// See [`Reader::missing`](super::Reader::missing).
+    pub(crate) fn missing(&self) -> impl Iterator<Item = Range<u64>> {
         let before = self.ready.front().map_or(u64::MAX, |stored| stored.position);
         self.missing.iter().filter(move |range| range.start < before).cloned()
+    }
+
+    /// Whether the server has accepted the start.
+    pub(super) fn has_begun(&self) -> bool {
+        self.has_begun
+    }
+
+    /// Goes on in partition 0, since the queue has partitions.
+    pub(super) fn bind_to_first(&mut self) {
+        self.calls = self.calls.partition(0);
+        self.request.namespace = self.calls.namespace();
+        // The server ends a stream that names no partition.
+        self.stream = None;
     }
 
     fn take(&mut self, stored: v1::StoredMessage) -> Result<StoredMessage, Error> {
@@ -165,7 +168,7 @@ impl Reader {
     }
 
     /// Waits for the next part.
-    async fn fill(&mut self) -> Result<(), Error> {
+    pub(super) async fn fill(&mut self) -> Result<(), Error> {
         if self.stream.is_none() {
             self.open().await?;
         }
@@ -182,7 +185,7 @@ impl Reader {
         match part {
             Ok(Some(part)) => {
                 self.backoff.reset();
-                self.next = part.next;
+                (self.next, self.has_begun) = (part.next, true);
                 for gap in part.missing {
                     match self.missing.back_mut() {
                         Some(last) if last.end == gap.from => last.end = gap.to,

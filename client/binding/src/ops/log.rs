@@ -1,0 +1,131 @@
+//! Reads a queue as a log, a page at a time.
+//!
+//! Usually a position says where the next page starts. No position does that for all partitions of a queue,
+//! so their reader stays open until the host closes it.
+
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use quorate_client::{Client, Error, Reader, StoredMessage};
+use serde::Deserialize;
+use serde_json::json;
+use tokio::sync::Mutex;
+
+use super::{Answer, State, nothing};
+use crate::settings::Start;
+use crate::wire::{Big, Incoming, Millis, Reply};
+
+/// A page ends once its bodies reach this size.
+const PAGE_BYTES: usize = 4 << 20;
+
+/// Asks for up to `count` messages. Without `follow`, none means the end.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Page {
+    id: u64,
+    /// The `number` of the last reply, or 0. It counts the pages of a reader that stays open.
+    number: u64,
+    /// The `next` of the last reply that had one.
+    start: Start,
+    count: u64,
+    follow: bool,
+    /// How long to wait for the first message.
+    wait_ms: Option<Millis>,
+}
+
+type Found = Vec<(Option<u32>, StoredMessage)>;
+
+pub(super) type Open = Mutex<Kept>;
+
+pub(super) struct Kept {
+    reader: Reader,
+    /// The latest page, which the host asks for again if it gave up waiting for it.
+    latest: Found,
+    number: u64,
+    /// What cut that page short.
+    error: Option<Error>,
+}
+
+pub(super) async fn read(state: &State, queue: &str, page: Page) -> Answer {
+    let client = &state.client;
+    if page.number == 0 && state.readers.get(page.id).is_err() {
+        let is_one_log = client.bound_partition().is_some() || matches!(page.start, Start::Position(_));
+        if is_one_log || client.queues().partitions(queue).await? == 0 {
+            return by_position(client, queue, page).await;
+        }
+        let reader = client.queues().read(queue, page.start.into(), 0, page.follow);
+        state
+            .readers
+            .insert(page.id, Mutex::new(Kept { reader, latest: Vec::new(), number: 0, error: None }));
+    }
+    let open = state.readers.get(page.id)?;
+    let kept = &mut *open.lock().await;
+    if kept.number == page.number {
+        kept.error.take().map_or(Ok(()), Err)?;
+        let wait = page.follow.then(|| page.wait_ms.unwrap_or(Millis(Duration::ZERO)));
+        (kept.latest, kept.error) = take(&mut kept.reader, page.count, wait).await?;
+        kept.number += 1;
+    }
+    Ok(reply(&kept.latest, None, kept.number))
+}
+
+pub(super) fn close(state: &State, id: u64) -> Reply {
+    state.readers.remove(id);
+    nothing(())
+}
+
+async fn by_position(client: &Client, queue: &str, Page { start, count, wait_ms, .. }: Page) -> Answer {
+    let (start, first) = match start {
+        // Resolved here, so that no message falls between two calls.
+        Start::Latest => {
+            let last =
+                client.subscriptions(queue).list().await?.iter().map(|sub| sub.stat.last_position).max();
+            let first = Big(last.unwrap_or(0) + 1);
+            (Start::Position(first), Some(first))
+        }
+        start => (start, None),
+    };
+    let mut reader = client.queues().read(queue, start.into(), count, wait_ms.is_some());
+    // The next call meets a lasting error again.
+    let (found, _) = take(&mut reader, count, wait_ms).await?;
+    Ok(reply(&found, found.last().map(|(_, last)| Big(last.position + 1)).or(first), 0))
+}
+
+/// Waits only for the first message, so that cancelling it loses none. A later error comes with the page.
+async fn take(
+    reader: &mut Reader,
+    count: u64,
+    wait: Option<Millis>,
+) -> Result<(Found, Option<Error>), Error> {
+    let mut next = match wait {
+        Some(wait) => tokio::time::timeout(wait.0, reader.next()).await.unwrap_or(None),
+        None => reader.next().await,
+    };
+    let (mut found, mut bytes) = (Found::new(), 0);
+    while let Some(result) = next {
+        let stored = match result {
+            Ok(stored) => stored,
+            Err(error) if found.is_empty() => return Err(error),
+            Err(error) => return Ok((found, Some(error))),
+        };
+        bytes += stored.body.len();
+        found.push((reader.partition(), stored));
+        if found.len() as u64 >= count || bytes >= PAGE_BYTES {
+            break;
+        }
+        next = reader.next().now_or_never().flatten();
+    }
+    Ok((found, None))
+}
+
+fn reply(found: &Found, next: Option<Big>, number: u64) -> Reply {
+    let (mut messages, mut data) = (Vec::new(), Vec::new());
+    for (partition, stored) in found {
+        let StoredMessage { position, published_at_ms, missing, meta, content_type, body } = stored;
+        let message =
+            Incoming::new((*position, 0, 0, *published_at_ms), (meta, content_type, body), &mut data);
+        let missing = Vec::from_iter(missing.iter().map(|gap| [Big(gap.start), Big(gap.end)]));
+        messages.push(json!({ "message": message.in_partition(*partition), "missing": missing }));
+    }
+    Reply::with(&json!({ "messages": messages, "next": next, "number": number }), data)
+}

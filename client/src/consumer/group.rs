@@ -1,0 +1,383 @@
+//! A consumer's sessions: one, or one for each partition of its queue.
+
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
+use quorate_proto::v1;
+use quorate_terms::limits::CREDIT_BYTES_DEFAULT;
+use quorate_terms::partitions::split;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use super::actor::{Actor, Command};
+use super::held::Common;
+use super::limit::BufferLimit;
+use super::shared::{Place, Shared};
+use super::signal::Signal;
+use super::stream::{Opener, Stream};
+use super::supervisor;
+use crate::calls::Caller;
+use crate::error::Error;
+use crate::partitioned::{Load, Turns};
+use crate::router::Failed;
+
+/// How long an attach waits for the partitions after the first. Those that take longer join later.
+const ATTACH_OTHERS: Duration = Duration::from_secs(2);
+/// How often it looks at them meanwhile.
+const ATTACH_POLL: Duration = Duration::from_millis(5);
+
+/// A delivery, and the session that it is from.
+pub(super) type Taken = (v1::Delivery, Arc<Common>);
+type Supervised = (Arc<Group>, JoinHandle<()>);
+type Next = Poll<Option<Result<Taken, Error>>>;
+
+/// What all sessions of a consumer have in common.
+pub(super) struct Settings {
+    pub(super) calls: Caller,
+    /// With the credit of the whole consumer.
+    pub(super) attach: v1::Attach,
+    pub(super) restarts: bool,
+    pub(super) limit: Option<Arc<dyn BufferLimit>>,
+    /// The least credit of a partition.
+    pub(super) floor: u32,
+}
+
+/// See the module.
+pub(super) struct Group {
+    pub(super) lease: Duration,
+    signal: Arc<Signal>,
+    /// Taken before the lock of a session.
+    state: Mutex<State>,
+}
+
+struct State {
+    settings: Settings,
+    /// By partition.
+    sessions: Vec<Session>,
+    turns: Turns,
+    /// The session that is asked first for the next delivery.
+    next: usize,
+    /// The application, if it waits. New sessions and freed credit wake it.
+    waker: Option<Waker>,
+    /// It is detaching or has ended, and gets no more sessions.
+    is_closing: bool,
+    /// One session has ended, which ends the consumer.
+    has_ended: bool,
+}
+
+struct Session {
+    common: Arc<Common>,
+    task: JoinHandle<()>,
+    /// What it was last told.
+    credit: u32,
+}
+
+impl Settings {
+    fn opener(&self, partition: u32, partitions: u32, credit: u32) -> Opener {
+        let calls = self.calls.partition(partition);
+        let bytes = Some(self.attach.credit_bytes).filter(|bytes| *bytes > 0).unwrap_or(CREDIT_BYTES_DEFAULT);
+        let credit_bytes = bytes.div_ceil(partitions.into());
+        let attach = v1::Attach { namespace: calls.namespace(), credit, credit_bytes, ..self.attach.clone() };
+        Opener { router: calls.router, attach, is_added: partition > 0 }
+    }
+}
+
+impl Group {
+    /// Returns the group and its supervisor.
+    pub(super) fn attach(settings: Settings) -> BoxFuture<'static, Result<Supervised, Error>> {
+        Box::pin(async move {
+            let (mut turns, mut partitions) = (Turns::new(settings.attach.credit, settings.floor), 0);
+            let mut opener = Opener::new(settings.calls.router.clone(), settings.attach.clone());
+            let stream = loop {
+                match opener.attach(settings.calls.deadline()).await.map_err(Failed::of_change) {
+                    Ok(stream) => break stream,
+                    Err(error) => partitions = error.partitions().filter(|_| partitions == 0).ok_or(error)?,
+                }
+                turns.set_partitions(partitions as usize);
+                opener = settings.opener(0, partitions, turns.share(0));
+            };
+            let (calls, queue) = (settings.calls.clone(), settings.attach.queue.clone());
+            let lease = Duration::from_millis(stream.attached.lease_ms);
+            let (sessions, is_closing, has_ended) = (Vec::new(), false, false);
+            let state = State { settings, sessions, turns, next: 0, waker: None, is_closing, has_ended };
+            let group = Arc::new(Self { lease, signal: Arc::default(), state: Mutex::new(state) });
+            group.start(&mut group.state.lock(), opener, Some(stream));
+            if partitions > 0 {
+                group.resize(partitions);
+                // If this future is dropped, the sessions end with the last sender of their commands.
+                if let Err(error) = group.others_attached().await {
+                    let _ = group.detach().await; // otherwise the sessions time out
+                    return Err(error);
+                }
+            }
+            let task = tokio::spawn(supervisor::run(group.clone(), group.signal.clone(), calls, queue));
+            Ok((group, task))
+        })
+    }
+
+    async fn others_attached(&self) -> Result<(), Error> {
+        let until = Instant::now() + ATTACH_OTHERS;
+        for common in self.all() {
+            while !common.shared.has_begun() && common.shared.fatal().is_none() && Instant::now() < until {
+                tokio::time::sleep(ATTACH_POLL).await;
+            }
+            common.shared.fatal().map_or(Ok(()), Err)?;
+        }
+        Ok(())
+    }
+
+    fn start(&self, state: &mut State, opener: Opener, stream: Option<Stream>) {
+        let Settings { calls, restarts, limit, .. } = &state.settings;
+        let v1::Attach { namespace, queue, subscription, credit, .. } = opener.attach.clone();
+        let partition = split(&namespace).1.map_or_else(Default::default, Into::into);
+        let shared = Arc::new(Shared::of(Place { queue, subscription, partition }, self.signal.clone()));
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "the credit bounds the settles, and all else is one at a time"
+        )]
+        let (commands, inbox) = mpsc::unbounded_channel();
+        let timeout = calls.timeout;
+        let task = Actor::new(opener, inbox, shared.clone(), timeout, *restarts, limit.clone()).start(stream);
+        let common = Arc::new(Common { shared, commands, timeout, lease: self.lease, is_by_hand: false });
+        state.sessions.push(Session { common, task, credit });
+    }
+
+    /// Follows the queue's count. That is lower only if the queue was deleted and created again.
+    pub(super) fn resize(&self, partitions: u32) {
+        let (mut state, count) = (self.state.lock(), partitions.max(1) as usize);
+        if state.is_closing || count == state.sessions.len() {
+            return;
+        }
+        state.sessions[0].common.shared.place.partition.get_or_init(|| 0);
+        let kept = count.min(state.sessions.len());
+        state.sessions.drain(kept..).for_each(|session| session.task.abort());
+        state.turns.set_partitions(count);
+        for partition in kept..count {
+            let opener = state.settings.opener(partition as u32, partitions, state.turns.share(partition));
+            self.start(&mut state, opener, None);
+        }
+        self.credit_changed(&mut state);
+    }
+
+    fn credit_changed(&self, state: &mut State) {
+        state.send_credits();
+        self.signal.watch_load(state.turns.is_scarce());
+        state.waker.take().into_iter().for_each(Waker::wake);
+    }
+
+    /// Moves scarce credit. Returns whether to call it again soon even if no load changes.
+    pub(super) fn balance(&self) -> bool {
+        let state = &mut *self.state.lock();
+        if !state.turns.is_scarce() || state.is_closing {
+            return false;
+        }
+        let loads = state.loads();
+        let surplus = state.turns.step(&loads, state.next, Instant::now());
+        // First, or what is released would come back at once.
+        state.send_credits();
+        for partition in surplus {
+            let common = &state.sessions[partition].common;
+            common.give_back(common.shared.drop_untaken());
+        }
+        let is_buffered = loads.iter().any(|load| load.buffered > 0);
+        if is_buffered && held(&loads) < state.turns.limit() {
+            state.waker.take().into_iter().for_each(Waker::wake);
+        }
+        is_buffered || state.turns.is_timed()
+    }
+
+    /// The next delivery that has arrived.
+    pub(super) fn pop(&self) -> Option<Taken> {
+        let mut state = self.state.lock();
+        if let [only] = &state.sessions[..] {
+            return only.common.pop();
+        }
+        if state.has_ended || state.is_full() {
+            return None;
+        }
+        let mut order = state.order(None);
+        let (index, taken) = order.find_map(|index| Some((index, state.sessions[index].common.pop()?)))?;
+        state.taken(index);
+        Some(taken)
+    }
+
+    /// The next delivery, or what else there is to tell. With `only`, from that partition alone.
+    pub(super) fn poll_next(&self, cx: &mut Context<'_>, only: Option<u32>) -> Next {
+        let mut state = self.state.lock();
+        let next = match &state.sessions[..] {
+            [single] => single.poll_next(cx),
+            _ => state.poll_any(cx, only),
+        };
+        if next.is_pending() && !state.waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
+            state.waker = Some(cx.waker().clone());
+        }
+        next
+    }
+
+    pub(super) fn all(&self) -> Vec<Arc<Common>> {
+        self.state.lock().sessions.iter().map(|session| session.common.clone()).collect()
+    }
+
+    pub(super) fn sum(&self, figure: fn(&Shared) -> u64) -> u64 {
+        self.state.lock().sessions.iter().map(|session| figure(&session.common.shared)).sum()
+    }
+
+    pub(super) fn partitions(&self) -> u32 {
+        Some(self.state.lock().sessions.len() as u32).filter(|count| *count > 1).unwrap_or(0)
+    }
+
+    pub(super) fn is_connected(&self) -> bool {
+        self.state.lock().is_connected()
+    }
+
+    pub(super) fn set_credit(&self, credit: u32) {
+        let mut state = self.state.lock();
+        state.turns.set_credit(credit);
+        self.credit_changed(&mut state);
+    }
+
+    pub(super) fn set_discards(&self, discards: bool) {
+        let mut state = self.state.lock();
+        state.settings.attach.discards = discards;
+        state.sessions.iter().for_each(|session| session.send(Command::Discards(discards)));
+    }
+
+    /// Sends a command to every session. Returns the answers of those that were ever attached, since the
+    /// others hold nothing and may be down for long.
+    pub(super) fn ask<A>(
+        &self,
+        command: impl Fn(oneshot::Sender<A>) -> Command,
+    ) -> Vec<oneshot::Receiver<A>> {
+        let state = self.state.lock();
+        let asked = state.sessions.iter().enumerate().filter_map(|(index, session)| {
+            let (reply, answer) = oneshot::channel();
+            session.send(command(reply));
+            (index == 0 || session.common.shared.has_begun()).then_some(answer)
+        });
+        asked.collect()
+    }
+
+    pub(super) async fn retire(&self) {
+        let timeout = {
+            let mut state = self.state.lock();
+            state.settings.attach.role = v1::ConsumerRole::Passive.into();
+            state.turns.set_credit(0);
+            state.sessions.iter_mut().for_each(|session| session.credit = 0);
+            state.settings.calls.timeout
+        };
+        let _ = tokio::time::timeout(timeout, join_all(self.ask(Command::Retire))).await;
+    }
+
+    pub(super) async fn detach(&self) -> Result<(), Error> {
+        let deadline = {
+            let mut state = self.state.lock();
+            state.is_closing = true;
+            state.settings.calls.deadline()
+        };
+        let answers = join_all(self.ask(|reply| Command::Detach { reply, deadline })).await;
+        answers.into_iter().try_for_each(|answer| answer.unwrap_or(Err(Error::Closed("consumer"))))
+    }
+
+    pub(super) fn abort(&self) {
+        let mut state = self.state.lock();
+        state.is_closing = true;
+        state.sessions.iter().for_each(|session| session.task.abort());
+    }
+}
+
+impl State {
+    fn poll_any(&mut self, cx: &mut Context<'_>, only: Option<u32>) -> Next {
+        if self.has_ended {
+            return Poll::Ready(None);
+        }
+        let is_full = self.is_full();
+        for index in self.order(only) {
+            let session = &self.sessions[index];
+            let fatal = || session.common.shared.fatal();
+            if is_full && fatal().is_none() {
+                continue;
+            }
+            let error = match session.poll_next(cx) {
+                Poll::Pending => continue,
+                Poll::Ready(Some(Ok(taken))) => {
+                    self.taken(index);
+                    return Poll::Ready(Some(Ok(taken)));
+                }
+                // Its task has logged it. While another partition is there, the application goes on.
+                Poll::Ready(Some(Err(error))) if error.is_no_leader() || error.is_out_of_time() => {
+                    if self.is_connected() {
+                        continue;
+                    }
+                    return Poll::Ready(Some(Err(error)));
+                }
+                Poll::Ready(next) => next.and_then(Result::err),
+            };
+            (self.has_ended, self.is_closing) = (true, true);
+            self.turns.set_credit(0);
+            self.send_credits();
+            return Poll::Ready(error.map(Err));
+        }
+        Poll::Pending
+    }
+
+    /// The sessions in the order in which they are asked for a delivery.
+    fn order(&self, only: Option<u32>) -> impl Iterator<Item = usize> + use<> {
+        let count = self.sessions.len();
+        let (first, length) = only.map_or((self.next, count), |partition| (partition as usize, 1));
+        (first..first + length).map(move |index| index % count)
+    }
+
+    fn taken(&mut self, index: usize) {
+        self.next = index + 1;
+        // Before the application can settle it, or the partition would deliver again out of turn.
+        if self.turns.is_scarce() && self.turns.taken(index) {
+            self.sessions[index].set_credit(0);
+        }
+    }
+
+    /// Whether the application holds its whole credit. If that is not scarce, the server sees to it.
+    fn is_full(&self) -> bool {
+        self.turns.is_scarce() && held(&self.loads()) >= self.turns.limit()
+    }
+
+    fn loads(&self) -> Vec<Load> {
+        let now = Instant::now();
+        self.sessions.iter().map(|session| session.common.shared.load(now)).collect()
+    }
+
+    fn is_connected(&self) -> bool {
+        self.sessions.iter().any(|session| session.common.shared.connected())
+    }
+
+    fn send_credits(&mut self) {
+        let credits = self.turns.credits();
+        self.sessions.iter_mut().zip(credits).for_each(|(session, credit)| session.set_credit(credit));
+    }
+}
+
+impl Session {
+    fn poll_next(&self, cx: &mut Context<'_>) -> Next {
+        let (next, dropped) = self.common.shared.poll_next(cx);
+        self.common.give_back(dropped);
+        next.map(|next| next.map(|next| next.map(|delivery| (delivery, self.common.clone()))))
+    }
+
+    fn set_credit(&mut self, credit: u32) {
+        if std::mem::replace(&mut self.credit, credit) != credit {
+            self.send(Command::Credit(credit));
+        }
+    }
+
+    /// If the session is over, a command's reply is dropped, which says so.
+    fn send(&self, command: Command) {
+        let _ = self.common.commands.send(command);
+    }
+}
+
+fn held(loads: &[Load]) -> usize {
+    loads.iter().map(|load| load.held).sum()
+}

@@ -1,0 +1,39 @@
+//! How a consumer's sessions wake its supervisor.
+
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+
+use tokio::sync::Notify;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct Signal {
+    notify: Notify,
+    /// Loads matter only while the partitions together may lease more than the credit.
+    watches_load: AtomicBool,
+    /// A count of partitions that a session has learned; 0 if none.
+    raised: AtomicU32,
+}
+
+impl Signal {
+    pub(super) fn watch_load(&self, watches: bool) {
+        self.watches_load.store(watches, Ordering::Relaxed);
+        self.load_changed();
+    }
+
+    pub(super) fn load_changed(&self) {
+        if self.watches_load.load(Ordering::Relaxed) {
+            self.notify.notify_one();
+        }
+    }
+
+    pub(super) fn raise(&self, partitions: u32) {
+        self.raised.store(partitions, Ordering::Relaxed);
+        self.notify.notify_one();
+    }
+
+    /// Waits for a change. Returns a count of partitions if that is what has changed.
+    pub(super) async fn changed(&self) -> Option<u32> {
+        self.notify.notified().await;
+        Some(self.raised.swap(0, Ordering::Relaxed)).filter(|partitions| *partitions > 0)
+    }
+}

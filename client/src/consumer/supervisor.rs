@@ -1,0 +1,45 @@
+//! Background task of a consumer: finds added partitions, and moves scarce credit between them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{Fuse, FusedFuture as _, FutureExt as _};
+
+use super::group::Group;
+use super::signal::Signal;
+use crate::calls::Caller;
+use crate::partitioned::{recount, recount_at};
+
+/// How often scarce credit is looked at while any of it is in use.
+const TICK: Duration = Duration::from_millis(50);
+
+/// Runs until it is aborted.
+pub(super) async fn run(group: Arc<Group>, signal: Arc<Signal>, calls: Caller, queue: String) {
+    if calls.bound().is_some() {
+        return;
+    }
+    let mut counting = Fuse::terminated();
+    loop {
+        if counting.is_terminated() {
+            let (calls, queue, at) = (&calls, &queue, recount_at(group.partitions()));
+            let count = async move {
+                tokio::time::sleep_until(at).await;
+                recount(calls, queue).await
+            };
+            counting = Box::pin(count).fuse();
+        }
+        let is_timed = group.balance();
+        tokio::select! {
+            biased;
+            counted = &mut counting => counted.into_iter().for_each(|partitions| group.resize(partitions)),
+            raised = signal.changed() => {
+                if let Some(partitions) = raised.filter(|partitions| *partitions > group.partitions()) {
+                    group.resize(partitions);
+                    // A count that is under way may be older.
+                    counting = Fuse::terminated();
+                }
+            }
+            () = tokio::time::sleep(TICK), if is_timed => {}
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! What all operations on partitioned queues share: finding the partitions, and asking each of them.
+//!
+//! A call first goes out as for an unpartitioned queue. If the queue has partitions, the server refuses it
+//! and says how many, so unpartitioned queues cost no extra call. Producers, consumers and readers keep one
+//! session for each partition in their own modules.
+
+mod turns;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::{join_all, try_join_all};
+use parking_lot::Mutex;
+use quorate_proto::unary::Unary;
+use quorate_proto::v1;
+use quorate_terms::partitions::{PARTITIONS_MAX, of_key, of_message};
+use tokio::time::Instant;
+
+use crate::backoff::Backoff;
+use crate::calls::Caller;
+use crate::error::{Error, Reason, Refusal};
+use crate::message::Meta;
+
+pub(crate) use turns::{Load, Turns};
+
+/// How often the count of a partitioned queue is read again, to find added partitions.
+const RECOUNT: Duration = Duration::from_secs(5);
+/// The same for an unpartitioned queue. There are many, and few ever get partitions.
+const RECOUNT_UNPARTITIONED: Duration = Duration::from_secs(30);
+/// How long that may take. If it fails, the known count stays.
+pub(crate) const RECOUNT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a call waits for a partition to get a definition that partition 0 has.
+const DEFINITION_TIMEOUT: Duration = Duration::from_secs(3);
+/// Queues whose counts a client remembers.
+const COUNTS_MAX: usize = 1024;
+
+/// The partition of a key in a queue with this many partitions. Kafka's Java client computes the same.
+///
+/// ```
+/// assert_eq!(quorate_client::partition_of(b"foobar", 9), 0);
+/// ```
+pub fn partition_of(key: &[u8], partitions: u32) -> u32 {
+    of_key(key, partitions)
+}
+
+/// The partition that a message must go to; `None` if any will do.
+pub(crate) fn destination(meta: &Meta, partitions: u32) -> Option<u32> {
+    meta.partition().or_else(|| of_message(&meta.key, &meta.id, partitions))
+}
+
+/// A `CROSS_PARTITION` error that the client finds by itself.
+pub(crate) fn cross(message: impl Into<String>, action: &str) -> Error {
+    Error::Refused(Refusal {
+        reason: Reason::CrossPartition,
+        message: message.into(),
+        action: action.into(),
+        retry: false,
+        details: Default::default(),
+        unmet: None,
+    })
+}
+
+/// Whether a partition may only lack a definition that is still on its way from partition 0.
+pub(crate) fn lacks_definition(error: &Error) -> bool {
+    matches!(
+        error.reason(),
+        Some(Reason::UnknownNamespace | Reason::UnknownQueue | Reason::UnknownSubscription)
+    )
+}
+
+/// Reads how many partitions a queue has; 0 if it has none, which is also what an older server says.
+pub(crate) async fn count(calls: &Caller, queue: &str, deadline: Instant) -> Result<u32, Error> {
+    let request = v1::ShowQueueRequest { namespace: calls.namespace(), name: queue.into(), check: false };
+    let shown = calls.read_by(deadline, request).await?;
+    Ok(shown.queue.map_or(0, |queue| queue.partitions.min(PARTITIONS_MAX)))
+}
+
+/// When to call [`recount`] next.
+pub(crate) fn recount_at(partitions: u32) -> Instant {
+    Instant::now() + if partitions == 0 { RECOUNT_UNPARTITIONED } else { RECOUNT }
+}
+
+/// [`count`] for a caller that can go on without an answer.
+pub(crate) async fn recount(calls: &Caller, queue: &str) -> Option<u32> {
+    Box::pin(count(calls, queue, Instant::now() + RECOUNT_TIMEOUT)).await.ok()
+}
+
+/// Recent counts by queue, for the few operations that must know them in advance.
+#[derive(Default)]
+pub(crate) struct Counts(Mutex<BTreeMap<String, (u32, Instant)>>);
+
+impl Counts {
+    pub(crate) async fn get(&self, calls: &Caller, queue: &str) -> Result<u32, Error> {
+        let known = self.0.lock().get(queue).copied();
+        let partitions = match known {
+            Some((partitions, until)) if Instant::now() < until => return Ok(partitions),
+            Some((partitions, _)) => recount(&calls.unbound(), queue).await.unwrap_or(partitions),
+            None => match count(&calls.unbound(), queue, calls.deadline()).await {
+                Ok(partitions) => partitions,
+                Err(error) if error.is_no_leader() || error.is_out_of_time() => return Err(error),
+                // The operation itself reports a missing queue or permission better.
+                Err(_) => return Ok(0),
+            },
+        };
+        let mut all = self.0.lock();
+        if all.len() == COUNTS_MAX {
+            all.clear();
+        }
+        all.insert(queue.into(), (partitions, recount_at(partitions)));
+        Ok(partitions)
+    }
+
+    pub(crate) fn forget(&self, queue: &str) {
+        self.0.lock().remove(queue);
+    }
+}
+
+/// A caller for each partition.
+pub(crate) fn each(calls: &Caller, partitions: u32) -> impl Iterator<Item = Caller> {
+    (0..partitions).map(|partition| calls.partition(partition))
+}
+
+/// Makes a call in one partition, and repeats it while that may be waiting for a definition.
+pub(crate) async fn patiently<T, F: Future<Output = Result<T, Error>>>(
+    calls: Caller,
+    call: impl Fn(Caller) -> F,
+) -> Result<T, Error> {
+    let (until, mut backoff) = (Instant::now() + DEFINITION_TIMEOUT.min(calls.timeout), Backoff::new());
+    loop {
+        match call(calls.clone()).await {
+            Err(error) if lacks_definition(&error) && calls.bound() != Some(0) && Instant::now() < until => {}
+            done => return done,
+        }
+        tokio::time::sleep(backoff.wait(calls.router.random())).await;
+    }
+}
+
+/// Reads from a queue, or from each of its partitions. `request` gets the namespace.
+pub(crate) async fn read_all<Q: Unary>(
+    calls: &Caller,
+    request: impl Fn(String) -> Q,
+) -> Result<Vec<Q::Answer>, Error> {
+    let partitions = match calls.read(request(calls.namespace())).await {
+        Ok(answer) => return Ok(vec![answer]),
+        Err(error) => error.partitions().ok_or(error)?,
+    };
+    let read = |calls: Caller| {
+        let request = request(calls.namespace());
+        async move { calls.read(request).await }
+    };
+    try_join_all(each(calls, partitions).map(|calls| patiently(calls, read))).await
+}
+
+/// Changes a queue, or each of its partitions. `request` gets the namespace and the number of requests.
+pub(crate) async fn change_all<Q: Unary>(
+    calls: &Caller,
+    request: impl Fn(String, u32) -> Q,
+) -> Result<Vec<Q::Answer>, Error> {
+    let partitions = match calls.change(request(calls.namespace(), 1)).await {
+        Ok(answer) => return Ok(vec![answer]),
+        Err(error) => error.partitions().ok_or(error)?,
+    };
+    let change = |calls: Caller| {
+        let request = request(calls.namespace(), partitions);
+        async move { calls.change(request).await }
+    };
+    let results = join_all(each(calls, partitions).map(|calls| patiently(calls, change))).await;
+    let is_applied = results.iter().any(|result| matches!(result, Ok(_) | Err(Error::Unknown { .. })));
+    let all: Result<Vec<_>, _> = results.into_iter().collect();
+    // A plain refusal would say that nothing was applied.
+    all.map_err(|error| if is_applied { error.unknown() } else { error })
+}
+
+/// The result of changing the message with an id, from the results of all partitions.
+pub(crate) fn found_in_any(results: Vec<Result<(), Error>>) -> Result<(), Error> {
+    let is_applied = results.iter().any(Result::is_ok);
+    let rank = |result: &Result<(), Error>| match result {
+        // A partition that does not have the queue yet has no messages either.
+        Err(Error::Refused(refusal)) if refusal.reason == Reason::UnknownQueue => 0,
+        Err(Error::Refused(refusal)) if refusal.reason == Reason::UnknownMessage => 1,
+        Err(Error::Refused(refusal)) if refusal.reason == Reason::NotDelayed => 2,
+        Ok(()) => 3,
+        Err(Error::Unknown { .. }) => 5,
+        Err(_) => 4,
+    };
+    let result = results.into_iter().max_by_key(rank).unwrap_or(Ok(()));
+    result.map_err(|error| if is_applied { error.unknown() } else { error })
+}

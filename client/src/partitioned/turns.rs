@@ -1,0 +1,201 @@
+//! Divides a consumer's credit among partitions. Does no I/O.
+//!
+//! Every partition needs some credit, or its messages would never arrive. With many partitions that is more
+//! than the consumer has. A surplus that stays is then released, and the partitions that have messages take
+//! turns. Those without messages keep their credit, so nothing has to poll them.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use quorate_simpoint::{Bug, planted};
+use tokio::time::Instant;
+
+/// How long a surplus may stay, and how long a partition's turn waits for its message at first.
+const GRACE: Duration = Duration::from_millis(100);
+/// The wait doubles, up to this often, each time a partition's message has to be released.
+const DOUBLINGS_MAX: u32 = 5;
+
+/// The leases of one partition's session.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Load {
+    pub(crate) held: usize,
+    pub(crate) buffered: usize,
+    pub(crate) is_connected: bool,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Turns {
+    credit: u32,
+    /// The last credit above 0. It still limits what is handed out after deliveries were stopped.
+    limit: u32,
+    /// The least credit that a partition gets.
+    floor: u32,
+    /// For each partition, how often its messages were released since one was taken.
+    releases: Vec<u32>,
+    /// The partitions without credit, in the order of their turns.
+    waiting: VecDeque<usize>,
+    /// Those whose turn has come, and until when their message is expected.
+    invited: Vec<(usize, Instant)>,
+    /// Turns that brought no message, since the last one that did. Each lets one more begin at once.
+    misses: usize,
+    surplus_since: Option<Instant>,
+}
+
+impl Turns {
+    pub(crate) fn new(credit: u32, floor: u32) -> Self {
+        Self {
+            credit,
+            limit: credit,
+            floor,
+            releases: vec![0],
+            waiting: VecDeque::new(),
+            invited: Vec::new(),
+            misses: 0,
+            surplus_since: None,
+        }
+    }
+
+    pub(crate) fn set_credit(&mut self, credit: u32) {
+        self.credit = credit;
+        self.limit = if credit > 0 { credit } else { self.limit };
+        if !self.is_scarce() {
+            self.waiting.clear();
+            self.invited.clear();
+        }
+    }
+
+    pub(crate) fn set_partitions(&mut self, partitions: usize) {
+        self.releases.resize(partitions, 0);
+        self.waiting.clear();
+        self.invited.clear();
+    }
+
+    /// Whether the partitions together may lease more than the credit.
+    pub(crate) fn is_scarce(&self) -> bool {
+        self.releases.len() > 1 && (1..self.floor as usize * self.releases.len()).contains(&self.limit())
+    }
+
+    /// The most that the application may hold.
+    pub(crate) fn limit(&self) -> usize {
+        self.limit as usize
+    }
+
+    /// The credit that a partition has when it is not waiting for its turn.
+    pub(crate) fn share(&self, partition: usize) -> u32 {
+        let partitions = self.releases.len() as u32;
+        let even = self.credit / partitions + u32::from((partition as u32) < self.credit % partitions);
+        if planted(Bug::PartitionStarved) { even } else { even.max(self.floor.min(self.credit)) }
+    }
+
+    /// The credit that each partition is to have now.
+    pub(crate) fn credits(&self) -> Vec<u32> {
+        let mut all: Vec<u32> = (0..self.releases.len()).map(|partition| self.share(partition)).collect();
+        self.waiting.iter().for_each(|partition| all[*partition] = 0);
+        all
+    }
+
+    /// The application took a message. Returns whether that ends the partition's turn.
+    pub(crate) fn taken(&mut self, partition: usize) -> bool {
+        (self.releases[partition], self.misses) = (0, 0);
+        self.invited.retain(|(invited, _)| *invited != partition);
+        let ends = !self.waiting.is_empty() && !self.waiting.contains(&partition);
+        if ends {
+            self.waiting.push_back(partition);
+        }
+        ends
+    }
+
+    /// Whether [`Turns::step`] may have something to do even if no load changes.
+    pub(crate) fn is_timed(&self) -> bool {
+        !self.waiting.is_empty() || self.surplus_since.is_some()
+    }
+
+    /// Ends and begins turns. Returns the partitions whose buffered messages are to be released. `next` is
+    /// the partition that the application takes from next.
+    pub(crate) fn step(&mut self, loads: &[Load], next: usize, now: Instant) -> Vec<usize> {
+        let used: usize = loads.iter().map(|load| load.held + load.buffered).sum();
+        if used <= self.limit() {
+            self.surplus_since = None;
+            self.invite(loads, (self.limit() - used) / self.floor as usize, now);
+            return Vec::new();
+        }
+        if now < *self.surplus_since.get_or_insert(now) + GRACE {
+            return Vec::new();
+        }
+        self.surplus_since = None;
+        let mut room = self.limit().saturating_sub(loads.iter().map(|load| load.held).sum());
+        let mut released = Vec::new();
+        for partition in (0..loads.len()).map(|offset| (next + offset) % loads.len()) {
+            match room.checked_sub(loads[partition].buffered) {
+                Some(left) => room = left,
+                None => released.push(partition),
+            }
+        }
+        for partition in &released {
+            self.releases[*partition] = DOUBLINGS_MAX.min(self.releases[*partition] + 1);
+            self.invited.retain(|(invited, _)| invited != partition);
+            if !self.waiting.contains(partition) {
+                self.waiting.push_back(*partition);
+            }
+        }
+        released
+    }
+
+    fn invite(&mut self, loads: &[Load], room: usize, now: Instant) {
+        let may_come = |load: Load| load.is_connected && load.held + load.buffered == 0;
+        self.invited.retain(|(partition, _)| may_come(loads[*partition]));
+        self.misses += self.invited.extract_if(.., |(_, until)| *until <= now).count();
+        while room > 0 && self.invited.len() < room + self.misses {
+            let Some(partition) = self.waiting.pop_front() else { return };
+            if may_come(loads[partition]) {
+                self.invited.push((partition, now + GRACE * (1 << self.releases[partition])));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn turns(credit: u32, partitions: usize) -> Turns {
+        let mut turns = Turns::new(credit, 1);
+        turns.set_partitions(partitions);
+        turns
+    }
+
+    fn loads(all: [(usize, usize); 3]) -> [Load; 3] {
+        all.map(|(held, buffered)| Load { held, buffered, is_connected: true })
+    }
+
+    #[test]
+    fn credit_is_divided_with_at_least_one_each() {
+        assert_eq!(turns(8, 3).credits(), [3, 3, 2]);
+        assert_eq!(turns(1, 3).credits(), [1, 1, 1]);
+        assert_eq!(turns(0, 3).credits(), [0, 0, 0]);
+        assert!(turns(2, 3).is_scarce() && !turns(3, 3).is_scarce() && !turns(0, 3).is_scarce());
+    }
+
+    #[tokio::test]
+    async fn lasting_surplus_is_released_and_partitions_then_take_turns() {
+        let (mut turns, start) = (turns(1, 3), Instant::now());
+        let (full, idle) = (loads([(1, 0), (0, 1), (0, 1)]), loads([(0, 0); 3]));
+        assert!(turns.step(&full, 1, start).is_empty());
+        let now = start + GRACE;
+        assert_eq!(turns.step(&full, 1, now), [1, 2]);
+        assert_eq!(turns.credits(), [1, 0, 0]);
+        assert!(turns.taken(0));
+        for (partition, credits) in [(1, [0, 1, 0]), (2, [0, 0, 1]), (0, [1, 0, 0])] {
+            turns.step(&idle, 0, now);
+            assert_eq!(turns.credits(), credits);
+            assert!(turns.taken(partition));
+        }
+        // Partitions that have run dry keep their credit.
+        for seconds in 0..3 {
+            turns.step(&idle, 0, now + Duration::from_secs(seconds));
+        }
+        assert_eq!(turns.credits(), [1, 1, 1]);
+        assert!(!turns.is_timed());
+    }
+}

@@ -1,0 +1,203 @@
+//! Creates partitioned queues, raises their counts and sums their statistics.
+
+use futures::future::join_all;
+use quorate_proto::unary::Unary;
+use quorate_proto::v1;
+use tokio::time::Instant;
+
+use super::{Queues, create_request};
+use crate::answers::{CreatedQueue, QueueDetails, QueueStat};
+use crate::backoff::Backoff;
+use crate::calls::Caller;
+use crate::error::{Error, Reason};
+use crate::namespaces::Namespaces;
+use crate::partitioned::{count, each, patiently, read_all};
+use crate::settings::{NewQueue, QueueSettings, SubscriptionSettings};
+
+impl Queues {
+    /// Creates a queue with 2 to 1024 partitions; 0 or 1 creates a plain one. If the namespace has too few,
+    /// it calls [`Namespaces::add_partitions`] with `shards` (0 for the default), which needs a cluster
+    /// administrator. Idempotent, like [`Queues::create`].
+    ///
+    /// ```no_run
+    /// # use quorate_client::{Client, DeliveryOrder, Error, Message, QueueSettings, SubscriptionSettings};
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let by_key = SubscriptionSettings { order: DeliveryOrder::Key, ..SubscriptionSettings::default() };
+    /// client.queues().create_partitioned("orders", 9, 0, by_key, QueueSettings::default()).await?;
+    /// let producer = client.queue::<u64>("orders").producer().open().await?;
+    /// let pending = producer.send(Message::new(7).key("customer-3")).await?;
+    /// println!("in partition {:?}", pending.partition());
+    /// pending.await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Those of both methods. The reason is `INVALID` for settings that cannot be partitioned.
+    pub async fn create_partitioned(
+        &self,
+        name: &str,
+        partitions: u32,
+        shards: u32,
+        subscription: SubscriptionSettings,
+        settings: QueueSettings,
+    ) -> Result<CreatedQueue, Error> {
+        let new = NewQueue { settings, default_subscription: subscription };
+        if partitions <= 1 {
+            return self.create(name, new).await;
+        }
+        let request = v1::CreateQueueRequest { partitions, ..create_request(&self.calls, name, &new)? };
+        let created = self.with_partitions(request, partitions, shards).await?;
+        if created.queue.as_ref().is_some_and(|queue| queue.partitions == 0) {
+            let problem =
+                format!("this server has no partitioned queues, so {name:?} is a plain one; upgrade it");
+            return Err(Error::Protocol(problem));
+        }
+        CreatedQueue::from_wire(created)
+    }
+
+    /// Raises the number of a queue's partitions, also from none. Most keys then belong to another partition,
+    /// while their stored messages, ids and local KV keys stay, so `remap_keys` must confirm it. Order by key
+    /// holds only if the producers are stopped and the queue is drained first. `shards` is as for
+    /// [`Queues::create_partitioned`].
+    ///
+    /// Consumers and following readers find the new partitions within 5 s, or 30 s if there were none.
+    ///
+    /// ```no_run
+    /// # use quorate_client::{Client, Error};
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// client.queues().repartition("orders", 18, 0, true).await
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `INVALID`; those of [`Namespaces::add_partitions`].
+    pub async fn repartition(
+        &self,
+        name: &str,
+        partitions: u32,
+        shards: u32,
+        remap_keys: bool,
+    ) -> Result<(), Error> {
+        let (namespace, name) = (self.calls.namespace(), name.to_owned());
+        let request = v1::RepartitionRequest { namespace, name, partitions, remap_keys };
+        self.with_partitions(request, partitions, shards).await.map(drop)
+    }
+
+    /// Makes a change, and extends the namespace if the change needs that.
+    async fn with_partitions<Q: Unary + Clone>(
+        &self,
+        request: Q,
+        partitions: u32,
+        shards: u32,
+    ) -> Result<Q::Answer, Error> {
+        let (mut deadline, mut backoff) = (None, Backoff::new());
+        loop {
+            let error = match self.calls.change_slowly(request.clone()).await {
+                Err(error) if error.reason() == Some(&Reason::TooFewPartitions) => error,
+                done => return done,
+            };
+            match deadline {
+                None => {
+                    let name = Some(self.calls.base()).filter(|name| !name.is_empty()).unwrap_or("default");
+                    Namespaces::new(self.calls.clone()).add_partitions(name, partitions, shards).await?;
+                    deadline = Some(self.calls.deadline());
+                }
+                // The namespace's shard hears of the new partitions a moment later.
+                Some(deadline) if Instant::now() < deadline => {
+                    tokio::time::sleep(backoff.wait(self.calls.router.random())).await;
+                }
+                Some(_) => return Err(error),
+            }
+        }
+    }
+
+    /// Returns the number of a queue's partitions; 0 if it is not partitioned.
+    ///
+    /// # Errors
+    /// Same as [`Queues::show`].
+    pub async fn partitions(&self, name: &str) -> Result<u32, Error> {
+        count(&self.calls, name, self.calls.deadline()).await
+    }
+
+    /// [`Queues::show`] with the number of partitions. It succeeds even if some of them do not respond.
+    ///
+    /// # Errors
+    /// Same as [`Queues::show`].
+    pub async fn details(&self, name: &str) -> Result<QueueDetails, Error> {
+        let mut details = self.definition(name).await?;
+        let stat = |calls| async move { Ok(Self::new(calls).definition(name).await?.queue.stat) };
+        let stats = each(&self.calls, self.to_sum(&details)).map(|calls| patiently(calls, stat));
+        for (partition, stat) in (0..).zip(join_all(stats).await) {
+            details.add(partition, stat);
+        }
+        Ok(details)
+    }
+
+    /// [`Queues::list`] with the numbers of partitions. It succeeds even if some of them do not respond.
+    ///
+    /// # Errors
+    /// Same as [`Queues::list`].
+    pub async fn list_details(&self) -> Result<Vec<QueueDetails>, Error> {
+        let mut all = listed(self.calls.clone()).await?;
+        let partitions = all.iter().map(|details| self.to_sum(details)).max().unwrap_or(0);
+        for (partition, list) in (0..).zip(join_all(each(&self.calls, partitions).map(listed)).await) {
+            for details in all.iter_mut().filter(|details| partition < details.partitions) {
+                let stat = list.as_ref().map(|list| {
+                    let found = list.binary_search_by(|other| other.queue.name.cmp(&details.queue.name));
+                    list[found.ok()?].queue.stat
+                });
+                details.add(partition, stat.map_err(Error::clone));
+            }
+        }
+        Ok(all)
+    }
+
+    /// [`Queues::stat`] with the number of messages that are committed, but have not reached their partition.
+    /// A bound client gets those that are leaving its partition.
+    ///
+    /// # Errors
+    /// Same as [`Queues::stat`].
+    pub async fn stat_with_transit(
+        &self,
+        queue: &str,
+        subscription: &str,
+    ) -> Result<(QueueStat, u64), Error> {
+        let request =
+            |namespace| v1::StatRequest { namespace, queue: queue.into(), subscription: subscription.into() };
+        let all = read_all(&self.calls, request).await?;
+        let in_transit = all.iter().map(|stat| stat.in_transit).sum();
+        let sum = all.into_iter().map(QueueStat::from_wire).reduce(QueueStat::plus);
+        Ok((sum.unwrap_or_default(), in_transit))
+    }
+
+    /// A queue as one partition shows it.
+    pub(crate) async fn definition(&self, name: &str) -> Result<QueueDetails, Error> {
+        let request =
+            v1::ShowQueueRequest { namespace: self.calls.namespace(), name: name.to_owned(), check: false };
+        let v1::ShowQueueResponse { queue, applied_index, .. } = self.calls.read(request).await?;
+        let queue = queue.ok_or_else(|| Error::Protocol("the response is missing the queue".into()))?;
+        Ok(QueueDetails::from_wire(queue, applied_index))
+    }
+
+    /// The partitions whose statistics are still to be read.
+    fn to_sum(&self, details: &QueueDetails) -> u32 {
+        if self.calls.bound().is_some() { 0 } else { details.partitions }
+    }
+}
+
+/// The queues as one partition lists them.
+async fn listed(calls: Caller) -> Result<Vec<QueueDetails>, Error> {
+    let deadline = calls.deadline();
+    let mut queues: Vec<QueueDetails> = Vec::new();
+    loop {
+        let after = queues.last().map(|last| last.queue.name.clone()).unwrap_or_default();
+        let request = v1::ListQueuesRequest { namespace: calls.namespace(), after, limit: 0 };
+        let page = calls.read_by(deadline, request).await?;
+        let (more, index) = (page.more && !page.queues.is_empty(), page.applied_index);
+        queues.extend(page.queues.into_iter().map(|queue| QueueDetails::from_wire(queue, index)));
+        if !more {
+            return Ok(queues);
+        }
+    }
+}

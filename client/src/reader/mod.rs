@@ -1,0 +1,182 @@
+//! Reads a queue like a log, without leasing messages.
+
+mod log;
+
+use std::ops::Range;
+use std::task::Poll;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::calls::Caller;
+use crate::error::Error;
+use crate::partitioned::{lacks_definition, recount, recount_at};
+use crate::select::Start;
+
+pub(crate) use log::Log;
+pub use log::StoredMessage;
+
+/// The pause before a partition that does not have the queue yet is asked again.
+const RETRY: Duration = Duration::from_millis(500);
+
+/// Reads a queue's stored messages in position order. Resumes automatically after a leader change.
+///
+/// The partitions of a queue are interleaved, each in its own order. A following reader also finds those
+/// that are added later.
+///
+/// ```no_run
+/// # use quorate_client::{Client, Error, Start};
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// let mut reader = client.queues().read("orders", Start::Earliest, 0, true);
+/// while let Some(message) = reader.next().await {
+///     let message = message?;
+///     println!("{}: {} bytes", message.position, message.body.len());
+/// }
+/// # Ok(())
+/// # }
+/// ```
+pub struct Reader {
+    calls: Caller,
+    queue: String,
+    start: Start,
+    follow: bool,
+    /// Messages still to return.
+    left: u64,
+    /// The only stream, until the queue is known to have partitions.
+    single: Option<Log>,
+    recount_at: Instant,
+    partitions: u32,
+    /// They outlive a cancelled `next`. The lock only keeps the reader `Sync`.
+    running: Mutex<FuturesUnordered<BoxFuture<'static, Event>>>,
+    last: Option<u32>,
+}
+
+enum Event {
+    Read(u32, Box<Log>, Box<Result<StoredMessage, Error>>),
+    Ended,
+    Counted(Option<u32>),
+}
+
+impl Reader {
+    pub(crate) fn new(calls: Caller, queue: &str, start: Start, count: u64, follow: bool) -> Self {
+        Self {
+            single: Some(Log::new(calls.clone(), queue, start, count, follow)),
+            last: calls.bound(),
+            calls,
+            queue: queue.to_owned(),
+            start,
+            follow,
+            left: if count == 0 { u64::MAX } else { count },
+            recount_at: recount_at(0),
+            partitions: 0,
+            running: Mutex::default(),
+        }
+    }
+
+    /// Returns the next message, or `None` at the end. A following reader waits at the end of the queue
+    /// instead. Cancel safe.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `OUT_OF_RANGE` (a position beyond the end),
+    /// `PARTITION_REQUIRED` (a position in a partitioned queue) or `INVALID`; [`Error::NoLeader`] if no
+    /// leader is found within the client's timeout. After an error, the next call retries from the same
+    /// position.
+    pub async fn next(&mut self) -> Option<Result<StoredMessage, Error>> {
+        while let Some(log) = &mut self.single {
+            if let Poll::Ready(next) = log.try_next() {
+                self.left -= u64::from(next.is_some());
+                return next;
+            }
+            let has_begun = log.has_begun();
+            if self.follow && has_begun && self.calls.bound().is_none() && Instant::now() >= self.recount_at {
+                self.recount_at = recount_at(0);
+                if let Some(partitions @ 1..) = recount(&self.calls, &self.queue).await {
+                    self.spread(partitions);
+                }
+            } else if let Err(error) = log.fill().await {
+                match error.partitions() {
+                    Some(partitions) if has_begun || !matches!(self.start, Start::Position(_)) => {
+                        self.spread(partitions);
+                    }
+                    _ => return Some(Err(error)),
+                }
+            }
+        }
+        while self.left > 0 {
+            match self.running.get_mut().next().await? {
+                Event::Read(partition, log, result) => {
+                    self.read(partition, log);
+                    self.left -= u64::from(result.is_ok());
+                    self.last = Some(partition);
+                    return Some(*result);
+                }
+                Event::Ended => {}
+                Event::Counted(partitions) => self.add(partitions.unwrap_or(0), Start::Earliest),
+            }
+        }
+        None
+    }
+
+    /// The partition of what [`Reader::next`] returned last; `None` if the queue is not partitioned.
+    pub fn partition(&self) -> Option<u32> {
+        self.last
+    }
+
+    /// Positions after the last message read that are known to be no longer stored. Use it for trailing gaps,
+    /// which no [`StoredMessage::missing`] reports. On a partitioned queue it needs a bound client, and is
+    /// empty otherwise.
+    pub fn missing(&self) -> impl Iterator<Item = Range<u64>> {
+        self.single.iter().flat_map(Log::missing)
+    }
+
+    /// Changes from one stream to one for each partition.
+    fn spread(&mut self, partitions: u32) {
+        let Some(mut first) = self.single.take() else { return };
+        // Partitions that are added during a read have only newer messages.
+        let start = if first.has_begun() { Start::Earliest } else { self.start };
+        first.bind_to_first();
+        self.read(0, Box::new(first));
+        self.partitions = 1;
+        self.add(partitions, start);
+    }
+
+    /// Reads the partitions that are new, and schedules the next count.
+    fn add(&mut self, partitions: u32, start: Start) {
+        let start = if matches!(self.start, Start::Time(_)) { self.start } else { start };
+        let count = if self.left > u64::from(u32::MAX) { 0 } else { self.left };
+        for partition in self.partitions..partitions {
+            let log = Log::new(self.calls.partition(partition), &self.queue, start, count, self.follow);
+            self.read(partition, Box::new(log));
+        }
+        self.partitions = self.partitions.max(partitions);
+        if self.follow {
+            let (calls, queue, at) = (self.calls.clone(), self.queue.clone(), recount_at(self.partitions));
+            self.running.get_mut().push(Box::pin(async move {
+                tokio::time::sleep_until(at).await;
+                Event::Counted(recount(&calls, &queue).await)
+            }));
+        }
+    }
+
+    fn read(&mut self, partition: u32, mut log: Box<Log>) {
+        // Partition 0 reports it if the queue is really gone.
+        let (follow, is_added) = (self.follow, partition > 0);
+        self.running.get_mut().push(Box::pin(async move {
+            loop {
+                match log.next().await {
+                    Some(Err(error)) if is_added && follow && lacks_definition(&error) => {}
+                    // It does not have the queue yet, and so no messages.
+                    Some(Err(error)) if is_added && !log.has_begun() && lacks_definition(&error) => {
+                        return Event::Ended;
+                    }
+                    Some(result) => return Event::Read(partition, log, Box::new(result)),
+                    None => return Event::Ended,
+                }
+                tokio::time::sleep(RETRY).await;
+            }
+        }));
+    }
+}

@@ -1,0 +1,124 @@
+//! Finds the partition in which a transaction runs, and refuses one that would need two.
+
+use bytes::Bytes;
+use quorate_proto::v1;
+use quorate_proto::v1::require::Condition;
+use quorate_terms::partitions::REPLY_PREFIX;
+
+use super::Transaction;
+use super::coordination::Coordinated;
+use crate::consumer::Delivery;
+use crate::error::Error;
+use crate::partitioned::cross;
+
+/// Where the deliveries of a transaction are. One of an unpartitioned queue is in partition 0.
+#[derive(Default)]
+pub(crate) struct Leases {
+    count: usize,
+    partition: Option<u32>,
+    /// A second partition, which is an error.
+    other: Option<u32>,
+    /// The message keys of those that are from partitioned queues.
+    keys: Vec<Bytes>,
+}
+
+impl Leases {
+    pub(crate) fn add<T>(&mut self, delivery: &Delivery<T>) {
+        let partition = delivery.partition().unwrap_or(0);
+        if *self.partition.get_or_insert(partition) != partition {
+            self.other = Some(partition);
+        }
+        self.count += 1;
+        self.keys.extend(delivery.partition().map(|_| delivery.meta.key.clone()));
+    }
+
+    /// Whether a delivery is in the same partition as the others.
+    pub(super) fn admits<T>(&self, delivery: &Delivery<T>) -> bool {
+        self.partition.is_none_or(|partition| partition == delivery.partition().unwrap_or(0))
+    }
+}
+
+impl Transaction {
+    /// Binds the transaction to the partition of its leases.
+    pub(super) fn place(&mut self) -> Result<(), Error> {
+        let (Some(partition), bound) = (self.leases.partition, self.core.calls.bound()) else {
+            return Ok(());
+        };
+        if let Some(other) = self.leases.other {
+            let why = format!("the transaction has leases in the partitions {partition} and {other}");
+            return Err(cross(why, "use one transaction for each partition"));
+        }
+        if let Some(bound) = bound.filter(|bound| *bound != partition) {
+            let why = format!("the lease is in partition {partition}, but the client is bound to {bound}");
+            return Err(cross(why, "use the client that is local to the message, such as job.local()"));
+        }
+        if self.leases.keys.is_empty() {
+            return Ok(());
+        }
+        // A record that messages of several keys share would be split among their partitions.
+        let is_shared = |Coordinated(record, _): &&Coordinated| {
+            let name = record.split_once('/').map_or("", |(_, name)| name).as_bytes();
+            !self.leases.keys.iter().any(|key| !key.is_empty() && name.windows(key.len()).any(|it| it == key))
+        };
+        if let Some(Coordinated(record, _)) = self.coordinated.iter().find(is_shared) {
+            return Err(cross(
+                format!("{record:?} does not contain the message's key, so it may span partitions"),
+                "give all its messages one key and put that key in its name, or use an unpartitioned queue",
+            ));
+        }
+        if bound.is_some() {
+            return Ok(());
+        }
+        if self.uses_keys() || self.names_other_messages() {
+            return Err(cross(
+                format!(
+                    "the transaction runs in partition {partition} because of its lease, but it has keys, \
+                     requirements or cancels that name no partition"
+                ),
+                "if they belong to the message's key, build the transaction with job.local(); otherwise \
+                 publish a message to an unpartitioned queue, and change them there",
+            ));
+        }
+        self.bind(partition);
+        Ok(())
+    }
+
+    /// Binds the transaction to partition 0 if its leases were taken before their queue got partitions.
+    /// Returns whether it is to be sent again.
+    pub(super) fn follow_raise(&mut self, error: &Error) -> bool {
+        let (Error::Refused(refusal), Some(partitions)) = (error, error.partitions()) else { return false };
+        if self.core.calls.bound().is_some() || self.leases.count == 0 || self.names_other_messages() {
+            return false;
+        }
+        let queue = refusal.details.get("queue").unwrap_or_default();
+        self.acks.iter().for_each(|ack| ack.raised(queue, partitions));
+        // A timer to cancel may be in any partition.
+        let repeats = self.coordinated.is_empty() || self.parts.settle.iter().any(|it| it.queue == queue);
+        if repeats {
+            self.bind(0);
+        }
+        repeats
+    }
+
+    fn bind(&mut self, partition: u32) {
+        self.core = self.core.partition(partition);
+        self.parts.namespace = self.core.calls.namespace();
+    }
+
+    /// Whether it reads or writes any KV key but that of a reply.
+    fn uses_keys(&self) -> bool {
+        let required = self.parts.require.iter().filter_map(|require| match &require.condition {
+            Some(Condition::Version(version)) => Some(&version.key),
+            _ => None,
+        });
+        let mut keys = self.parts.put.iter().map(|put| &put.key).chain(required);
+        !self.coordinated.is_empty() || keys.any(|key| !key.starts_with(REPLY_PREFIX))
+    }
+
+    /// Whether it depends on stored messages other than its deliveries.
+    fn names_other_messages(&self) -> bool {
+        let v1::TransactRequest { require, settle, cancel, take_parked, .. } = &self.parts;
+        let of_queues = require.iter().filter(|it| !matches!(it.condition, Some(Condition::Version(_))));
+        of_queues.count() + settle.len() + cancel.len() + take_parked.len() > self.leases.count
+    }
+}

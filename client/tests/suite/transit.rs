@@ -1,0 +1,43 @@
+//! Tests what a client makes of `IN_TRANSIT`.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_client::{Error, Reason};
+
+use crate::fake::pipes::in_memory;
+
+fn assert_in_transit(error: &Error) {
+    assert!(
+        matches!(error, Error::Unknown { .. }) && error.reason() == Some(&Reason::InTransit),
+        "{error:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn message_in_transit_is_repeated_and_unknown_at_the_timeout() {
+    for arrives in [true, false] {
+        let ([fake], client) = in_memory(Duration::from_secs(10));
+        let producer = client.raw_queue("q").producer().open().await.unwrap();
+        fake.state.lock().cut_after = Some(1);
+        fake.state.lock().refuse_after_cut = Some("IN_TRANSIT");
+        let pending = producer.send(Bytes::from("a")).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        if arrives {
+            fake.state.lock().refuse_batches = None;
+            assert_eq!(pending.await.unwrap().position, 1);
+        } else {
+            assert_in_transit(&pending.await.unwrap_err());
+        }
+        assert_eq!(fake.bodies(), ["a"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn change_in_transit_keeps_that_cause_whatever_its_repetition_meets() {
+    let ([fake], client) = in_memory(Duration::from_secs(10));
+    fake.state.lock().queue_answers = ["IN_TRANSIT", "IN_TRANSIT"].into();
+    client.queues().delete("q").await.unwrap();
+    fake.state.lock().queue_answers = ["IN_TRANSIT", "UNKNOWN_QUEUE"].into();
+    assert_in_transit(&client.queues().delete("q").await.unwrap_err());
+}

@@ -1,0 +1,194 @@
+//! The statistics of a namespace's queues, summed over their partitions.
+
+use std::collections::BTreeMap;
+
+use axum::http::Method;
+use axum::response::Response;
+use futures::StreamExt as _;
+use futures::future::join_all;
+use quorate_machine::read::QueueSummary;
+use quorate_node::service::Context;
+use quorate_node::service::error::QueryError;
+use quorate_terms::partitions::split;
+use serde::{Deserialize, Serialize};
+
+use super::Partial;
+use crate::extract::{Caller, Query};
+use crate::json::settings::Order;
+use crate::json::stats::Stats;
+use crate::problem::Result;
+
+/// A page ends with the queue that reaches this many subscriptions.
+const PAGE_SUBSCRIPTIONS: usize = 2000;
+
+#[derive(Serialize, Deserialize)]
+pub struct Summary {
+    pub name: String,
+    /// 0 if it is not partitioned.
+    pub partitions: u32,
+    /// Partitions that the statistics leave out.
+    pub unavailable: Vec<u32>,
+    /// Sorted by name.
+    pub subs: Vec<Sub>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Sub {
+    pub name: String,
+    pub order: Option<Order>,
+    pub paused: bool,
+    pub stats: Stats,
+    /// Positions that it has not looked at yet.
+    pub unseen: u64,
+}
+
+/// Which of the visible queues to read.
+pub struct Selection<'a> {
+    pub after: String,
+    pub names: &'a (dyn Fn(&str) -> bool + Sync),
+    /// How many are read at once at most, for a caller that needs only so many.
+    pub at_once: usize,
+}
+
+impl Selection<'_> {
+    pub fn after(after: String) -> Self {
+        Self { after, names: &|_| true, at_once: usize::MAX }
+    }
+}
+
+/// Calls `each` for the queues in order of name, until it returns false.
+pub async fn walk(
+    (caller, context): (&Caller, &Context),
+    mut wanted: Selection<'_>,
+    partial: Partial,
+    each: &mut (dyn FnMut(Summary) -> bool + Send),
+) -> Result<()> {
+    loop {
+        let (mut page, more) = page(caller, context, &wanted).await?;
+        add_in_transit(caller, context, &mut page).await?;
+        if split(context.namespace()).1.is_none() {
+            add_other_partitions((caller, context), &wanted.after, &mut page, partial).await?;
+        }
+        wanted.after = page.last().map_or(wanted.after, |last| last.name.clone());
+        if !page.into_iter().all(&mut *each) || !more {
+            return Ok(());
+        }
+    }
+}
+
+/// The visible partitioned queues in a range of names, with their numbers of partitions. None if the request
+/// names a partition.
+pub async fn partitioned(caller: &Caller, after: &str, last: Option<&str>) -> Result<BTreeMap<String, u32>> {
+    let mut found = BTreeMap::new();
+    let add = |QueueSummary { name, partitions, .. }| {
+        let is_within = last.is_none_or(|last| *name <= *last);
+        found.extend((is_within && partitions > 0).then_some((name, partitions)));
+        is_within
+    };
+    if caller.partition().is_none() {
+        caller.service().summaries(&caller.context, after, add).await?;
+    }
+    Ok(found)
+}
+
+/// With the statistics of the context's partition. Also returns whether there may be more.
+async fn page(caller: &Caller, context: &Context, wanted: &Selection<'_>) -> Result<(Vec<Summary>, bool)> {
+    let (rates, mut page, mut count) = (caller.service().current_rates(context), Vec::new(), 0);
+    let add = |queue: QueueSummary| {
+        if (wanted.names)(&queue.name) {
+            count += queue.subs.len();
+            let subs = queue.subs.into_iter().map(|sub| Sub {
+                stats: Stats::new(&sub.stat, rates.of(&queue.name, &sub.name)),
+                name: sub.name,
+                order: Order::of(sub.order),
+                paused: sub.paused,
+                unseen: sub.stat.unseen,
+            });
+            let subs = subs.collect();
+            page.push(Summary {
+                name: queue.name,
+                partitions: queue.partitions,
+                unavailable: Vec::new(),
+                subs,
+            });
+        }
+        count < PAGE_SUBSCRIPTIONS && page.len() < wanted.at_once
+    };
+    caller.service().summaries(context, &wanted.after, add).await?;
+    let more = count >= PAGE_SUBSCRIPTIONS || page.len() >= wanted.at_once;
+    Ok((page, more))
+}
+
+async fn add_in_transit(caller: &Caller, context: &Context, page: &mut [Summary]) -> Result<()> {
+    let mut reads = Vec::new();
+    for queue in page.iter_mut().filter(|queue| queue.partitions > 0) {
+        reads.push(async {
+            let count = match caller.service().in_transit(context, &queue.name).await {
+                Err(QueryError::Refused(_)) => 0, // deleted meanwhile
+                count => count?,
+            };
+            queue.subs.iter_mut().for_each(|sub| sub.stats.in_transit = Some(count));
+            Ok(())
+        });
+    }
+    join_all(reads).await.into_iter().collect()
+}
+
+async fn add_other_partitions(
+    (caller, context): (&Caller, &Context),
+    after: &str,
+    page: &mut [Summary],
+    partial: Partial,
+) -> Result<()> {
+    let mut queues: Vec<_> = page.iter_mut().filter(|queue| queue.partitions > 0).collect();
+    let Some(last) = queues.last().map(|queue| queue.name.clone()) else { return Ok(()) };
+    let partitions = queues.iter().map(|queue| queue.partitions).max().unwrap_or(0);
+    let ask = caller.ask(Method::GET, "/internal/summaries".into());
+    let ask = ask.with("namespace", context.namespace()).with("after", after).with("last", last);
+    let mut answers = ask.each::<Vec<Summary>>(1..partitions);
+    while let Some((partition, answer)) = answers.next().await {
+        let answer = partial.accept(answer)?;
+        for queue in queues.iter_mut().filter(|queue| partition < queue.partitions) {
+            match &answer {
+                None => queue.unavailable.push(partition),
+                // A queue or subscription that has not reached the partition yet has no messages there.
+                Some(found) => {
+                    let found =
+                        found.binary_search_by(|it| it.name.cmp(&queue.name)).map(|at| &found[at].subs);
+                    found.into_iter().flatten().for_each(|part| queue.add(part));
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+impl Summary {
+    fn add(&mut self, part: &Sub) {
+        if let Ok(at) = self.subs.binary_search_by(|sub| sub.name.cmp(&part.name)) {
+            let sub = &mut self.subs[at];
+            (sub.stats, sub.unseen) = (sub.stats.plus(part.stats), sub.unseen + part.unseen);
+        }
+    }
+}
+
+#[derive(Deserialize)]
+pub(super) struct Names {
+    after: String,
+    last: String,
+}
+
+/// The queues of one partition in a range of names.
+pub(super) async fn of_partition(
+    caller: Caller,
+    Query(Names { after, last }): Query<Names>,
+) -> Result<Response> {
+    let mut found = Vec::new();
+    let mut add = |queue| {
+        found.push(queue);
+        true
+    };
+    let wanted = Selection { after, names: &|name| *name <= *last, at_once: usize::MAX };
+    walk((&caller, &caller.context), wanted, Partial::NO, &mut add).await?;
+    caller.large(&found)
+}

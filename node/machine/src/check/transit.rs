@@ -1,0 +1,55 @@
+//! Invariant checks for partitioned queues, and for the outboxes between partitions.
+
+use std::collections::BTreeMap;
+
+use super::view::{View, ensure, failed, scan};
+use crate::names::Name;
+use crate::store::Read;
+use crate::tables::key::Fields;
+use crate::tables::row::{self, Namespace, StoredParcel, Transit};
+use crate::tables::{Key, QueueId, Table, key};
+use crate::{lookup, shared};
+
+pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
+    let mut partitioned = BTreeMap::<u32, u64>::new();
+    for (id, row) in view.queues.iter().filter_map(|(id, queue)| Some((*id, queue.partitioning.as_ref()?))) {
+        let name = Name::stored(&row.name).map_err(failed)?;
+        let named = lookup::find_partitioned(store, id.namespace, name).map_err(failed)?;
+        ensure(named == Some((id, row.count)) && row.own < row.count, || {
+            format!("{row:?} is named {named:?}")
+        })?;
+        *partitioned.entry(id.namespace).or_default() += 1;
+    }
+    for (place, value) in scan(store, &key::all(Table::Namespace))? {
+        let row: Namespace = row::decode(&place, value).map_err(failed)?;
+        let counted = partitioned.remove(&Fields::of(&place).u32().map_err(failed)?).unwrap_or(0);
+        ensure(row.partitioned_queues == counted, || format!("{row:?} has {counted} partitioned queues"))?;
+    }
+    Ok(())
+}
+
+/// Checks the outboxes, and adds the references of their parcels to `pins`.
+pub(super) fn count(store: &impl Read, pins: &mut BTreeMap<(QueueId, u64), u64>) -> Result<(), String> {
+    let (mut counted, parcels) = (BTreeMap::<_, (u64, u64)>::new(), scan(store, &key::all(Table::Parcel))?);
+    let orders = scan(store, &key::all(Table::TransitOrder))?.len();
+    ensure(orders == parcels.len(), || format!("outboxes list {orders} of {} parcels", parcels.len()))?;
+    for (place, value) in parcels {
+        let StoredParcel { parcel, shared: id, outbox, .. } = row::decode(&place, value).map_err(failed)?;
+        let namespace = key::namespace_of_transit(&outbox).map_err(failed)?;
+        let bytes = shared::read(store, namespace, id).map_err(failed)?.len() as u64;
+        let order = key::transit_order(&Key::read(&outbox).map_err(failed)?, parcel.number);
+        let is_whole = bytes == parcel.lengths.iter().copied().map(u64::from).sum::<u64>();
+        ensure(is_whole && store.get(&order).map_err(failed)?.is_some(), || {
+            format!("{parcel:?} lacks its messages, or its place in its outbox")
+        })?;
+        *pins.entry((QueueId::shared(namespace), id)).or_default() += 1;
+        let sum = counted.entry(outbox.to_vec()).or_default();
+        *sum = (sum.0 + parcel.lengths.len() as u64, sum.1 + bytes);
+    }
+    for (place, value) in scan(store, &key::all(Table::Transit))? {
+        let (row, sum): (Transit, _) =
+            (row::decode(&place, value).map_err(failed)?, counted.remove(&place[..]));
+        ensure(sum == Some((row.messages, row.bytes)), || format!("{row:?} holds {sum:?}"))?;
+    }
+    ensure(counted.is_empty(), || "parcels have no outbox".into())
+}

@@ -1,0 +1,217 @@
+//! Commands for partitioned queues, and for what one partition relays to another.
+
+use bytes::Bytes;
+use quorate_terms::partitions;
+
+use super::{CreateQueue, Filter, Forward, Op, QueueSettings, Settings, Start, SubOptions};
+use crate::reply::Refusal;
+
+/// Creates a partitioned queue, or raises the number of a queue's partitions.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct PartitionQueue {
+    /// The queue. With `raises`, only its namespace and name count.
+    #[prost(message, required, tag = "1")]
+    pub create: CreateQueue,
+    /// How many partitions it is to have.
+    #[prost(uint32, tag = "2")]
+    pub partitions: u32,
+    /// The queue exists.
+    #[prost(bool, tag = "3")]
+    pub raises: bool,
+    /// The caller accepts that keys move to other partitions.
+    #[prost(bool, tag = "4")]
+    pub remaps_keys: bool,
+    /// The leader found that the namespace has fewer. The command is then only checked, and refused.
+    #[prost(bool, tag = "5")]
+    pub lacks_partitions: bool,
+}
+
+/// The oldest parcels of one outbox, for their target. It skips those that it has.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Relay {
+    /// The target, as `namespace@partition`.
+    #[prost(string, tag = "1")]
+    pub namespace: String,
+    /// The partition that sends them.
+    #[prost(uint32, tag = "2")]
+    pub source: u32,
+    /// A [`Cargo`].
+    #[prost(enumeration = "Cargo", tag = "3")]
+    pub cargo: i32,
+    /// As in [`super::PublishTo`]. Empty for definitions.
+    #[prost(string, tag = "4")]
+    pub queue: String,
+    /// In ascending order.
+    #[prost(message, repeated, tag = "5")]
+    pub parcels: Vec<Parcel>,
+}
+
+/// What an outbox between partitions holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+pub enum Cargo {
+    /// Messages that belong in the target.
+    Placed = 0,
+    /// Messages for a queue that the source does not have. Partition 0 passes them on.
+    Unplaced = 1,
+    /// Each parcel is one encoded [`Definition`].
+    Definitions = 2,
+}
+
+/// Messages that were published together. They have consecutive numbers, which a shard never reuses.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Parcel {
+    /// Of the first message.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// As in [`super::Publish`].
+    #[prost(uint32, repeated, tag = "2")]
+    pub lengths: Vec<u32>,
+    /// As in [`super::Publish`].
+    #[prost(bytes = "bytes", tag = "3")]
+    pub messages: Bytes,
+    /// As in [`super::Publish`].
+    #[prost(uint32, tag = "4")]
+    pub attributes: u32,
+    /// They are dead letters or forwarded copies.
+    #[prost(bool, tag = "5")]
+    pub is_forwarded: bool,
+    /// Their publisher lets an exchange drop those that reach no queue.
+    #[prost(bool, tag = "6")]
+    pub may_be_unroutable: bool,
+    /// Of placed messages: the [`Definition::origin`] of their queue.
+    #[prost(uint64, tag = "7")]
+    pub origin: u64,
+    /// Of placed messages: the number of the last definition of their queue that the source has. They wait
+    /// until the target has it too.
+    #[prost(uint64, tag = "8")]
+    pub defined: u64,
+}
+
+/// The queues that a subject is routed to, as partition 0 told the leader of another.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct SubjectRoute {
+    /// The subject.
+    #[prost(string, tag = "1")]
+    pub subject: String,
+    /// Their names.
+    #[prost(string, repeated, tag = "2")]
+    pub queues: Vec<String>,
+}
+
+impl Parcel {
+    /// The number after that of its last message.
+    pub fn end(&self) -> u64 {
+        self.number.saturating_add(self.lengths.len() as u64)
+    }
+}
+
+/// Deletes parcels that all their targets have.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct TrimRelayed {
+    /// Their first numbers. Those that are gone are skipped.
+    #[prost(uint64, repeated, tag = "1")]
+    pub numbers: Vec<u64>,
+}
+
+/// All settings of a partitioned queue after a change. A partition adopts them whatever it had before.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Definition {
+    /// The queue.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// The partitions from this one on do not have it; 0: it was deleted.
+    #[prost(uint32, tag = "2")]
+    pub partitions: u32,
+    /// The number of partitions by which the namespace's local KV keys are placed.
+    #[prost(uint32, tag = "3")]
+    pub key_partitions: u32,
+    /// Its own settings.
+    #[prost(message, required, tag = "4")]
+    pub queue: QueueSettings,
+    /// Sorted by name.
+    #[prost(message, repeated, tag = "5")]
+    pub subs: Vec<SubDefinition>,
+    /// Its id in partition 0, which tells it from earlier and later queues of its name.
+    #[prost(uint64, tag = "6")]
+    pub origin: u64,
+}
+
+/// A subscription in a [`Definition`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct SubDefinition {
+    /// Its name.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// Its settings.
+    #[prost(message, required, tag = "2")]
+    pub settings: Settings,
+    /// What it takes; none: everything.
+    #[prost(message, optional, tag = "3")]
+    pub filter: Option<Filter>,
+    /// What it forwards.
+    #[prost(message, required, tag = "4")]
+    pub forward: Forward,
+    /// The user who set `forward`; 0: none.
+    #[prost(uint64, tag = "5")]
+    pub owner: u64,
+    /// Its options.
+    #[prost(message, required, tag = "6")]
+    pub options: SubOptions,
+    /// Whether it is paused.
+    #[prost(bool, tag = "7")]
+    pub is_paused: bool,
+    /// Where it starts in a partition that does not have it yet.
+    #[prost(message, required, tag = "8")]
+    pub start: Start,
+}
+
+impl Op {
+    /// The namespace and the queue or exchange, if the operation changes a definition.
+    pub fn defines(&self) -> Option<(&str, &str)> {
+        let (namespace, name) = match self {
+            Op::CreateQueue(one) => (&one.namespace, &one.name),
+            Op::PartitionQueue(one) => (&one.create.namespace, &one.create.name),
+            Op::DeclareQueue(one) => (&one.create.namespace, &one.create.name),
+            Op::UpdateQueue(one) => (&one.namespace, &one.name),
+            Op::RenewQueue(one) => (&one.namespace, &one.name),
+            Op::DeleteQueue(one) => (&one.namespace, &one.name),
+            Op::RemoveQueue(one) => (&one.namespace, &one.name),
+            Op::CreateSub(one) => (&one.namespace, &one.queue),
+            Op::UpdateSub(one) => (&one.namespace, &one.queue),
+            Op::DeleteSub(one) => (&one.namespace, &one.queue),
+            Op::Pause(one) => (&one.namespace, &one.queue),
+            Op::SetSubOptions(one) => (&one.namespace, &one.queue),
+            Op::DeclareExchange(one) => (&one.namespace, &one.name),
+            Op::RemoveExchange(one) => (&one.namespace, &one.name),
+            Op::Bind(one) => (&one.namespace, &one.binding.target),
+            _ => return None,
+        };
+        Some((namespace, name))
+    }
+
+    /// The namespace of a change that is relayed if its queue is partitioned.
+    pub(crate) fn relayed_namespace(&mut self) -> Option<&mut String> {
+        Some(match self {
+            Op::DeclareQueue(one) => &mut one.create.namespace,
+            Op::UpdateQueue(one) => &mut one.namespace,
+            Op::RenewQueue(one) => &mut one.namespace,
+            Op::DeleteQueue(one) => &mut one.namespace,
+            Op::RemoveQueue(one) => &mut one.namespace,
+            Op::CreateSub(one) => &mut one.namespace,
+            Op::UpdateSub(one) => &mut one.namespace,
+            Op::DeleteSub(one) => &mut one.namespace,
+            Op::Pause(one) => &mut one.namespace,
+            Op::SetSubOptions(one) => &mut one.namespace,
+            _ => return None,
+        })
+    }
+
+    pub(super) fn check_unbound(&self) -> Result<(), Refusal> {
+        if self.defines().is_some_and(|(namespace, _)| partitions::split(namespace).1.is_some()) {
+            let problem = "definitions apply to all partitions, so the request must not name one".into();
+            return Err(Refusal::Invalid { field: "partition", problem });
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,140 @@
+//! Reads the definition of a partitioned queue, and makes a partition's queue match one.
+
+use quorate_terms::partitions;
+
+use crate::command::{
+    CreateQueue, CreateSub, Definition, DeleteQueue, DeleteSub, Op, Pause, SetSubOptions, Start,
+    SubDefinition, UpdateQueue, UpdateSub,
+};
+use crate::error::Stop;
+use crate::lookup;
+use crate::names::Name;
+use crate::reply::Refusal;
+use crate::store::{Store, StoreError};
+use crate::tables::row::{self, Forwarding, Partitioning};
+use crate::tables::{QueueId, key};
+use crate::tx::Tx;
+
+/// The definition of a queue, or that of a deleted one.
+pub(super) fn of<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, name: &str) -> Result<Definition, StoreError> {
+    let key_partitions = tx.namespace(id.namespace)?.key_partitions;
+    let mut found = Definition { name: name.into(), key_partitions, ..Definition::default() };
+    let Some(row) = tx.find_queue(id)? else { return Ok(found) };
+    (found.partitions, found.queue) = (row.partitions(), row.settings);
+    found.origin = row.origin().unwrap_or(0);
+    for (name, sub) in lookup::subs(&tx.rows, id)? {
+        let Forwarding { rules, owner, .. } = row::get(&tx.rows, &key::forward(sub))?.unwrap_or_default();
+        found.subs.push(SubDefinition {
+            name,
+            settings: tx.sub(sub)?.settings,
+            filter: row::get(&tx.rows, &key::filter(sub))?,
+            forward: rules,
+            owner: owner.map_or(0, |owner| owner.user),
+            options: row::get(&tx.rows, &key::sub_options(sub))?.unwrap_or_default(),
+            is_paused: tx.sub(sub)?.paused,
+            start: Start::default(),
+        });
+    }
+    Ok(found)
+}
+
+/// Records that a queue of the partition `namespace` has so many partitions.
+pub(super) fn set_partitions<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    (namespace, name): (&str, &str),
+    (count, origin): (u32, u64),
+) -> Result<(), Stop> {
+    let (namespace, own) = partitions::split(namespace);
+    let (namespace, own) = (namespace.into(), own.unwrap_or(0));
+    let partitioning = Partitioning { namespace, name: name.into(), count, own, turn: 0, origin, defined: 0 };
+    let before = tx.queue(id)?.partitioning.replace(partitioning);
+    tx.namespace(id.namespace)?.partitioned_queues += u64::from(before.is_none());
+    let place = key::queue_name(id.namespace, Name::queue("name", name)?);
+    Ok(tx.rows.put(&place, row::of_queue_name(id.queue, count))?)
+}
+
+/// Records which definition of a queue this partition has, unless that has deleted it.
+pub(super) fn set_defined<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    name: &str,
+    number: u64,
+) -> Result<(), Stop> {
+    if let Some(id) = lookup::find_queue(&tx.rows, namespace, Name::queue("name", name)?)?
+        && let Some(row) = &mut tx.queue(id)?.partitioning
+    {
+        row.defined = number;
+    }
+    Ok(())
+}
+
+/// Creates, changes or deletes the queue of the partition `namespace`.
+pub(super) fn adopt<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: &str,
+    mut wanted: Definition,
+) -> Result<(), Stop> {
+    let (space, name) = (lookup::namespace(&tx.rows, namespace)?, std::mem::take(&mut wanted.name));
+    tx.namespace(space)?.key_partitions = wanted.key_partitions;
+    let exists = lookup::find_queue(&tx.rows, space, Name::queue("name", &name)?)?.is_some();
+    // Validation refuses definitions in a partition, so it gets the plain namespace.
+    let plain = || partitions::split(namespace).0.to_owned();
+    if partitions::split(namespace).1 >= Some(wanted.partitions) {
+        return if exists { run(tx, namespace, DeleteQueue { namespace: plain(), name }) } else { Ok(()) };
+    }
+    let main =
+        wanted.subs.iter().find(|sub| sub.name == Name::DEFAULT.as_str()).or_else(|| wanted.subs.first());
+    let settings = main.ok_or(Refusal::LastSubscription)?.settings;
+    if !exists {
+        let (namespace, name, queue) = (namespace.into(), name.clone(), wanted.queue);
+        super::create_queue(tx, &CreateQueue { namespace, name, settings, queue, ..CreateQueue::default() })?;
+    }
+    let (id, _) = lookup::whole_queue(&tx.rows, namespace, &name)?;
+    set_partitions(tx, id, (namespace, &name), (wanted.partitions, wanted.origin))?;
+    let mut old = of(tx, id, &name)?.subs;
+    for sub in &wanted.subs {
+        if !old.contains(sub) {
+            adopt_sub(tx, (namespace, &name), sub.clone(), old.iter().any(|old| old.name == sub.name))?;
+        }
+        // Only now, because a queue keeps at least one subscription.
+        for gone in old.extract_if(.., |old| wanted.subs.iter().all(|sub| sub.name != old.name)) {
+            run(tx, namespace, DeleteSub { namespace: plain(), queue: name.clone(), name: gone.name })?;
+        }
+    }
+    run(
+        tx,
+        namespace,
+        UpdateQueue { namespace: plain(), name, queue: wanted.queue, ..UpdateQueue::default() },
+    )
+}
+
+fn adopt_sub<S: Store>(
+    tx: &mut Tx<'_, S>,
+    (bound, queue): (&str, &str),
+    wanted: SubDefinition,
+    exists: bool,
+) -> Result<(), Stop> {
+    let SubDefinition { name, settings, filter, forward, owner, options, is_paused: paused, start } = wanted;
+    let names = || (partitions::split(bound).0.to_owned(), queue.to_owned(), name.clone());
+    tx.caller = owner;
+    let (namespace, queue, name) = names();
+    match exists {
+        true => run(tx, bound, UpdateSub { namespace, queue, name, settings, filter, revision: 0, forward })?,
+        false => run(tx, bound, CreateSub { namespace, queue, name, settings, filter, start, forward })?,
+    }
+    let (namespace, queue, name) = names();
+    run(tx, bound, SetSubOptions { namespace, queue, name, options })?;
+    let (namespace, queue, name) = names();
+    run(tx, bound, Pause { namespace, queue, name, paused })
+}
+
+/// Validates an operation, and applies it in the partition `bound`.
+fn run<S: Store>(tx: &mut Tx<'_, S>, bound: &str, op: impl Into<Op>) -> Result<(), Stop> {
+    let mut op = op.into();
+    op.validate()?;
+    if let Some(namespace) = op.relayed_namespace() {
+        *namespace = bound.into();
+    }
+    op.apply(tx).map(drop)
+}

@@ -1,0 +1,179 @@
+//! Partition 0 decides every change of a partitioned queue, and relays the new definition to the others.
+
+use prost::Message as _;
+use quorate_terms::partitions::bind;
+
+use super::create_queue::create_queue;
+use super::definitions;
+use crate::command::{Cargo, Definition, Op, Order, Parcel, PartitionQueue, QueueOptions, Start, StartKind};
+use crate::error::{Done, Stop};
+use crate::exchanges::options;
+use crate::lookup;
+use crate::reply::{Refusal, Reply};
+use crate::store::Store;
+use crate::tables::row::{StoredParcel, Transit};
+use crate::tables::{QueueId, SubId};
+use crate::transit;
+use crate::tx::Tx;
+use crate::versions::OUTBOXES;
+
+pub(crate) fn partition_queue<S: Store>(tx: &mut Tx<'_, S>, command: &PartitionQueue) -> Done {
+    let PartitionQueue { ref create, partitions, raises, remaps_keys, lacks_partitions } = *command;
+    tx.whole(|tx| {
+        let reply = if raises { Reply::Done } else { create_queue(tx, create)? };
+        let (id, before) = lookup::whole_queue(&tx.rows, &create.namespace, &create.name)?;
+        match reply {
+            Reply::QueueCreated { created: false, .. } if before == partitions => return Ok(reply),
+            Reply::QueueCreated { created: false, .. } => {
+                let (name, settings) = (create.name.clone(), "partitions".into());
+                return Err(Refusal::SettingsDiffer { is_queue: true, name, settings }.into());
+            }
+            Reply::Done if before != partitions => check_raise(tx, id, before, command)?,
+            _ => {}
+        }
+        let row = tx.namespace(id.namespace)?;
+        let keys_before = if row.partitioned_queues == 0 { 0 } else { row.key_partitions };
+        // The same number with `remaps_keys` lets a queue take over the local keys.
+        if keys_before == 0 || remaps_keys && (before == keys_before || before == partitions) {
+            row.key_partitions = partitions;
+        }
+        let targets_end =
+            if row.key_partitions == keys_before { partitions } else { partitions.max(keys_before) };
+        definitions::set_partitions(
+            tx,
+            id,
+            (&bind(&create.namespace, 0), &create.name),
+            (partitions, id.queue),
+        )?;
+        let definition = definitions::of(tx, id, &create.name)?;
+        check(tx, id, &definition)?;
+        if lacks_partitions {
+            return Err(Refusal::TooFewPartitions(partitions).into());
+        }
+        send(tx, (id.namespace, &create.namespace), &definition, targets_end)?;
+        Ok(reply)
+    })
+}
+
+fn check_raise<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    before: u32,
+    command: &PartitionQueue,
+) -> Result<(), Stop> {
+    let problem = if command.partitions < before {
+        format!("cannot be lowered from {before}; create a new queue and copy the messages")
+    } else if tx.queue(id)?.settings.retain.latest_per_key {
+        "cannot be raised with latest-per-key retention: a key would have a latest message in two partitions"
+            .into()
+    } else if !command.remaps_keys {
+        "raising them moves keys to other partitions. Order by key survives only if producers are stopped and \
+         the queue is drained; local KV keys, message ids and fencing tokens do not follow. Confirm with \
+         remap-keys"
+            .into()
+    } else {
+        return Ok(());
+    };
+    Err(Refusal::Invalid { field: "partitions", problem: problem.into() }.into())
+}
+
+/// Applies an operation. If it changes a partitioned queue, the other partitions get the result.
+pub(super) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
+    let is_relayed = tx.version >= OUTBOXES && op.relayed_namespace().is_some();
+    let Some((namespace, name)) = op.defines().filter(|_| is_relayed) else { return op.apply(tx) };
+    let (id, partitions) = match lookup::whole_queue(tx.rows.uncounted(), namespace, name) {
+        Ok(found @ (_, 2..)) => found,
+        Ok(_) | Err(Stop::Refused(_)) => return op.apply(tx),
+        Err(failed) => return Err(failed),
+    };
+    let (namespace, name, start) = (namespace.to_owned(), name.to_owned(), start_of(&op)?);
+    if let Some(own) = op.relayed_namespace() {
+        *own = bind(own, 0);
+    }
+    tx.whole(|tx| {
+        let before = definitions::of(tx, id, &name)?;
+        let reply = op.apply(tx)?;
+        let mut after = definitions::of(tx, id, &name)?;
+        if after.partitions > 0 {
+            check(tx, id, &after)?;
+        }
+        if after != before {
+            let is_new = |name: &String| before.subs.iter().all(|old| old.name != *name);
+            after.subs.iter_mut().filter(|sub| is_new(&sub.name)).for_each(|sub| sub.start = start);
+            send(tx, (id.namespace, &namespace), &after, partitions)?;
+        }
+        Ok(reply)
+    })
+}
+
+/// Where a new subscription starts. Refuses operations whose outcome would depend on one partition.
+fn start_of(op: &Op) -> Result<Start, Refusal> {
+    match op {
+        Op::CreateSub(one) if one.start.kind() == StartKind::Position => Err(unsupported(
+            "start",
+            "a start position, since each partition has its own; start at a time, or seek each partition",
+        )),
+        Op::RemoveQueue(one) if one.if_empty || one.if_unused => Err(unsupported(
+            "queue",
+            "conditional deletion, since no partition sees all messages and consumers",
+        )),
+        Op::CreateSub(one) => Ok(one.start),
+        _ => Ok(Start::default()),
+    }
+}
+
+/// Refuses what cannot work across partitions.
+fn check<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, definition: &Definition) -> Result<(), Stop> {
+    for sub in &definition.subs {
+        if sub.settings.order() == Order::Total {
+            return Err(
+                unsupported("order", "total order, since its partitions are independent; use key").into()
+            );
+        }
+        if sub.options.rate != 0 || sub.options.max_concurrency != 0 {
+            let what = "rate or concurrency limits, since each partition would apply them alone";
+            return Err(unsupported("limits", what).into());
+        }
+    }
+    // The other options act where a message is published, which is partition 0.
+    let QueueOptions { auto_delete, expires_ms, single_active, ready_limit, dead_letter, .. } =
+        options::of(tx, id)?.unwrap_or_default().options;
+    if auto_delete || expires_ms != 0 || single_active || ready_limit.is_some() || dead_letter.is_some() {
+        let what = "AMQP options such as auto-delete, expiry, a single active consumer, a length limit or a \
+                    dead-letter exchange; use its own settings and a forward rule";
+        return Err(unsupported("options", what).into());
+    }
+    for sub in tx.queue(id)?.subs.clone() {
+        if tx.sub(SubId { queue: id, sub })?.exclusive {
+            return Err(exclusive().into());
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn exclusive() -> Refusal {
+    unsupported("role", "an exclusive consumer, since each partition has its own sessions")
+}
+
+fn unsupported(field: &'static str, what: &str) -> Refusal {
+    Refusal::Invalid { field, problem: format!("a partitioned queue does not support {what}").into() }
+}
+
+fn send<S: Store>(
+    tx: &mut Tx<'_, S>,
+    (id, namespace): (u32, &str),
+    definition: &Definition,
+    targets_end: u32,
+) -> Result<(), Stop> {
+    let namespace = if namespace.is_empty() { "default" } else { namespace }.into();
+    let to = Transit { namespace, cargo: Cargo::Definitions.into(), ..Transit::default() };
+    transit::check_room(tx, id, &to)?;
+    let encoded = definition.encode_to_vec();
+    let parcel =
+        Parcel { lengths: vec![encoded.len() as u32], messages: encoded.into(), ..Parcel::default() };
+    let stored =
+        StoredParcel { parcel, targets_end, queue: definition.name.clone(), ..StoredParcel::default() };
+    transit::push(tx, id, to, stored)?;
+    let number = tx.sent.span.map_or(0, |span| span.last);
+    definitions::set_defined(tx, id, &definition.name, number)
+}

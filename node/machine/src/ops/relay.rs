@@ -1,0 +1,136 @@
+//! Takes the parcels that another partition relays: each message once, and in order.
+//!
+//! The partition remembers the next number of each outbox. It stops at the first message that it cannot
+//! store, which stays with its source.
+
+use prost::Message as _;
+use quorate_simpoint::{Bug, planted};
+use quorate_terms::routing::EXCHANGES;
+
+use super::append::{self, Messages};
+use super::definitions;
+use crate::command::{Cargo, Definition, Parcel, PublishTo, Relay, Tolerance, Transact};
+use crate::error::{Done, Stop};
+use crate::message::PRIORITISED;
+use crate::reply::{Refusal, Reply, Span};
+use crate::store::Store;
+use crate::tables::row::{self, Relayed};
+use crate::tables::{QueueId, key};
+use crate::transit::Placing;
+use crate::tx::Tx;
+use crate::{lookup, outbox};
+
+pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
+    let queue = match command.queue.as_str() {
+        "" | EXCHANGES => QueueId::shared(lookup::namespace(&tx.rows, &command.namespace)?),
+        name => match lookup::queue(&tx.rows, &command.namespace, name) {
+            Err(Stop::Refused(_)) if planted(Bug::RelayOvertakesDefinition) => {
+                let next = command.parcels.last().map_or(0, Parcel::end);
+                return Ok(Reply::Relayed { next, blocked: None, onward: None });
+            }
+            found => found?,
+        },
+    };
+    if command.cargo() == Cargo::Placed {
+        // The queue was deleted and created again, and one of the two partitions does not know yet.
+        let origin = tx.queue(queue)?.origin();
+        if command.parcels.iter().any(|parcel| Some(parcel.origin) != origin) {
+            return Err(Refusal::UnknownQueue(command.queue.clone()).into());
+        }
+        // Partition 0 is behind another only after a data loss, and would stay so.
+        let own = tx.queue(queue)?.partitioning.as_ref().filter(|row| row.own > 0);
+        if own.is_some_and(|row| command.parcels.iter().any(|parcel| parcel.defined > row.defined)) {
+            let problem = "an earlier change of it has not reached this partition yet".into();
+            return Err(Refusal::Invalid { field: "queue", problem }.into());
+        }
+    }
+    let place = key::relayed(queue, command.source, command.cargo(), &command.queue);
+    let before: Relayed = row::get(&tx.rows, &place)?.unwrap_or_default();
+    tx.placing = if command.cargo() == Cargo::Unplaced { Placing::Passing } else { Placing::Arrived };
+    let mut next = if planted(Bug::RelayRepeatStored) { 0 } else { before.next };
+    let mut blocked = None;
+    for parcel in &command.parcels {
+        match take(tx, (command, queue), parcel, &mut next) {
+            Ok(()) if next >= parcel.end() && (next <= before.next || !tx.is_full()) => continue,
+            Ok(()) => {}
+            Err(Stop::Refused(refusal)) => blocked = Some(Box::new(refusal)),
+            Err(failed) => return Err(failed),
+        }
+        break;
+    }
+    let is_repeat = command.parcels.first().is_some_and(|first| first.number < before.next);
+    let onward = Span::join(before.onward.filter(|_| is_repeat), tx.sent.span);
+    if next > before.next {
+        tx.put_message(&place, &Relayed { next, onward })?;
+    }
+    Ok(Reply::Relayed { next, blocked, onward })
+}
+
+/// Stores the messages of a parcel from `next` on, and advances that.
+fn take<S: Store>(
+    tx: &mut Tx<'_, S>,
+    to: (&Relay, QueueId),
+    parcel: &Parcel,
+    next: &mut u64,
+) -> Result<(), Stop> {
+    let (count, mut at) = (parcel.lengths.len(), next.saturating_sub(parcel.number) as usize);
+    if at >= count {
+        return Ok(());
+    }
+    let size = |lengths: &[u32]| lengths.iter().map(|length| *length as usize).sum::<usize>();
+    let (mut offset, mut step) = (size(&parcel.lengths[..at]), count - at);
+    while at < count {
+        let lengths = &parcel.lengths[at..at + step];
+        let bytes = parcel.messages.slice(offset..offset + size(lengths));
+        let some = Messages::new(lengths, &bytes, parcel.attributes, 0);
+        match store(tx, to, Messages { forwarded: parcel.is_forwarded, is_copy: true, ..some }, parcel) {
+            // The queue may have room for fewer.
+            Err(Stop::Refused(_)) if step > 1 => step = 1,
+            stored => {
+                stored?;
+                (at, offset) = (at + step, offset + bytes.len());
+                *next = parcel.number + at as u64;
+                if tx.is_full() {
+                    break;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+fn store<S: Store>(
+    tx: &mut Tx<'_, S>,
+    (command, queue): (&Relay, QueueId),
+    mut messages: Messages<'_>,
+    parcel: &Parcel,
+) -> Result<(), Stop> {
+    if command.cargo() == Cargo::Definitions {
+        let invalid =
+            |e: prost::DecodeError| Refusal::Invalid { field: "parcels", problem: e.to_string().into() };
+        let definition = Definition::decode(messages.bytes.clone()).map_err(invalid)?;
+        let name = definition.name.clone();
+        tx.whole(|tx| definitions::adopt(tx, &command.namespace, definition))?;
+        return definitions::set_defined(tx, queue.namespace, &name, parcel.number);
+    }
+    if queue == QueueId::shared(queue.namespace) {
+        let Messages { lengths, bytes, attributes, .. } = messages;
+        let (queue, lengths) = (command.queue.clone(), lengths.to_vec());
+        let publish = vec![PublishTo { queue, lengths, messages: bytes.clone(), attributes }];
+        // A full queue makes them wait: their publisher can no longer be told.
+        let tolerance = if parcel.may_be_unroutable { Tolerance::Unroutable } else { Tolerance::None };
+        let (namespace, tolerance) = (command.namespace.clone(), tolerance.into());
+        return super::transact(tx, &Transact { namespace, publish, tolerance, ..Transact::default() })
+            .map(drop);
+    }
+    if !messages.forwarded {
+        outbox::check_pressure(tx.queue(queue)?)?;
+    }
+    // Their source has checked that, or could not. A queue without priorities still gets them.
+    if !tx.queue(queue)?.settings.priorities {
+        messages.attributes &= !PRIORITISED;
+    }
+    messages.check_attributes(tx, queue)?;
+    append::plan(tx, queue, messages)?.carry_out(tx)?;
+    Ok(())
+}

@@ -1,0 +1,250 @@
+//! Splits a publish among the partitions of its queue. What belongs to others goes [in transit](transit).
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_terms::partitions;
+
+use super::append::{self, Messages};
+use crate::command::{Cargo, Condition, IDEMPOTENCY_PREFIX, Parcel, PublishTo, Tolerance, Transact};
+use crate::error::Stop;
+use crate::message::{ASSIGNED, IDENTIFIED, KEYED, Message};
+use crate::names::Name;
+use crate::owner::Owners;
+use crate::reply::{Placed, PositionRun, Problem, Refusal};
+use crate::store::{Store, StoreError};
+use crate::tables::QueueId;
+use crate::tables::row::{Partitioning, StoredParcel, Transit};
+use crate::transit::{self, Placing};
+use crate::tx::Tx;
+use crate::{lookup, quotas, routes, shared};
+
+/// A batch that does not simply stay in this partition.
+pub(super) struct Split {
+    /// Whether each message stays.
+    stays: Vec<bool>,
+    /// Those that stay.
+    pub(super) local: Parcel,
+    foreign: Vec<(Transit, Parcel)>,
+    is_rotated: bool,
+}
+
+/// The partition of each message, and whether some got theirs by rotation.
+type Homes = (Vec<u32>, bool);
+
+/// The partitions of the messages, unless all stay. The entry has to have read the queue.
+pub(super) fn homes<S: Store>(
+    tx: &Tx<'_, S>,
+    queue: QueueId,
+    messages: Messages<'_>,
+) -> Result<Option<Homes>, Refusal> {
+    let Some(Partitioning { count, own, turn, .. }) =
+        tx.loaded_queue(queue).and_then(|row| row.partitioning.as_ref())
+    else {
+        return Ok(None);
+    };
+    let rotates = matches!(tx.placing, Placing::Rotating | Placing::Passing);
+    if tx.placing == Placing::Arrived
+        || !rotates && messages.attributes & (KEYED | IDENTIFIED | ASSIGNED) == 0
+    {
+        return Ok(None);
+    }
+    let (mut homes, mut is_rotated) = (Vec::with_capacity(messages.lengths.len()), false);
+    for message in messages.each() {
+        let home = match message.partition {
+            Some(given) if given >= *count && !messages.is_copy && tx.placing != Placing::Passing => {
+                let problem = Problem::NotWithin { found: given.into(), min: 0, max: u64::from(count - 1) };
+                return Err(Refusal::Invalid { field: "partition", problem });
+            }
+            Some(given) => Some(given % count),
+            None => partitions::of_message(&message.key, &message.id, *count),
+        };
+        is_rotated |= rotates && home.is_none();
+        homes.push(home.unwrap_or(if rotates { turn % count } else { *own }));
+    }
+    Ok((is_rotated || homes.iter().any(|home| home != own)).then_some((homes, is_rotated)))
+}
+
+/// Checks that the outboxes have room for what leaves.
+pub(super) fn plan<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    messages: Messages<'_>,
+) -> Result<Option<Split>, Stop> {
+    let Some((homes, is_rotated)) = homes(tx, queue, messages)? else { return Ok(None) };
+    let Partitioning { namespace, name, own, .. } = tx.queue(queue)?.partitioning.clone().unwrap_or_default();
+    let mut numbers = BTreeMap::<u32, Vec<usize>>::new();
+    homes.iter().enumerate().for_each(|(at, home)| numbers.entry(*home).or_default().push(at));
+    let offsets = messages.offsets();
+    let stays = homes.iter().map(|home| *home == own).collect();
+    let mut split = Split { stays, local: Parcel::default(), foreign: Vec::new(), is_rotated };
+    for (target, some) in numbers {
+        let mut parcel = parcel_of(messages);
+        if some.len() < homes.len() {
+            (parcel.lengths, parcel.messages, parcel.attributes) = messages.some(&some, &offsets);
+        }
+        if target == own {
+            split.local = parcel;
+            continue;
+        }
+        if let Some(link) = messages.link {
+            let body = shared::read(&tx.rows, queue.namespace, link.shared)?;
+            let whole = Message { body, ..messages.each().next().unwrap_or_default() }.encode_to_vec();
+            (parcel.lengths, parcel.messages) = (vec![whole.len() as u32], Bytes::from(whole));
+        }
+        let (namespace, queue_id) = (namespace.clone(), queue.queue);
+        let to =
+            Transit { namespace, source: own, target, queue: name.clone(), queue_id, ..Transit::default() };
+        transit::check_room(tx, queue.namespace, &to)?;
+        // A message that can never fit would hold up its outbox.
+        let (limit, more) =
+            (tx.queue(queue)?.settings.max_bytes, parcel.lengths.iter().max().map_or(0, |it| u64::from(*it)));
+        if limit != 0 && more > limit && tx.placing != Placing::Passing {
+            return Err(Refusal::QueueFull { what: "bytes", holds: 0, more, limit }.into());
+        }
+        split.foreign.push((to, parcel));
+    }
+    if !messages.is_copy {
+        quotas::check_bytes(tx.namespace(queue.namespace)?, messages.bytes.len() as u64)?;
+    }
+    Ok(Some(split))
+}
+
+fn parcel_of(messages: Messages<'_>) -> Parcel {
+    let Messages { lengths, bytes, attributes, forwarded: is_forwarded, .. } = messages;
+    Parcel {
+        lengths: lengths.to_vec(),
+        messages: bytes.clone(),
+        attributes,
+        is_forwarded,
+        ..Parcel::default()
+    }
+}
+
+impl Split {
+    /// Sends what leaves. Returns the positions of all messages, given those of the ones that stayed.
+    pub(super) fn send<S: Store>(
+        self,
+        tx: &mut Tx<'_, S>,
+        queue: QueueId,
+        local: &[PositionRun],
+    ) -> Result<Vec<PositionRun>, StoreError> {
+        for (to, parcel) in self.foreign {
+            transit::push(tx, queue.namespace, to, StoredParcel { parcel, ..StoredParcel::default() })?;
+        }
+        if let Some(row) = tx.queue(queue)?.partitioning.as_mut().filter(|_| self.is_rotated) {
+            row.turn = (row.turn + 1) % row.count;
+        }
+        let each = |run: &PositionRun| {
+            let PositionRun { first_position, count, duplicate } = *run;
+            (0..u64::from(count)).map(move |nth| (first_position + nth, duplicate))
+        };
+        let (mut local, mut all) = (local.iter().flat_map(each), Vec::new());
+        for stays in self.stays {
+            let (position, duplicate) = stays.then(|| local.next()).flatten().unwrap_or_default();
+            append::push(&mut all, position, 1, duplicate);
+        }
+        Ok(all)
+    }
+}
+
+/// Leaves messages to partition 0, which has every queue, route and exchange.
+pub(super) fn pass_to_first<S: Store>(
+    tx: &mut Tx<'_, S>,
+    (id, namespace, source): (u32, &str, u32),
+    queue: &str,
+    messages: Messages<'_>,
+    may_be_unroutable: bool,
+) -> Result<(), Stop> {
+    let (namespace, queue, cargo) = (namespace.into(), queue.into(), Cargo::Unplaced.into());
+    let to = Transit { namespace, source, queue, cargo, ..Transit::default() };
+    transit::check_room(tx, id, &to)?;
+    if !messages.is_copy {
+        quotas::check_bytes(tx.namespace(id)?, messages.bytes.len() as u64)?;
+    }
+    let parcel = Parcel { may_be_unroutable, ..parcel_of(messages) };
+    Ok(transit::push(tx, id, to, StoredParcel { parcel, ..StoredParcel::default() })?)
+}
+
+/// Passes a batch of a transaction to partition 0, if it runs in another that lacks the batch's queue.
+pub(super) fn pass_if_unknown<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: u32,
+    (command, nth): (&Transact, u32),
+) -> Result<Option<Placed>, Stop> {
+    let (_, Some(1..)) = partitions::split(&command.namespace) else { return Ok(None) };
+    let PublishTo { queue, lengths, messages, attributes } = &command.publish[nth as usize];
+    if queue.is_empty() && !command.routes.is_empty() {
+        return Ok(None);
+    }
+    if let Ok(name) = Name::queue("queue", queue)
+        && lookup::find_queue(&tx.rows, id, name)?.is_some()
+    {
+        return Ok(None);
+    }
+    let positions = pass(tx, id, command, queue, Messages::new(lengths, messages, *attributes, 0))?;
+    Ok(Some(Placed { queue: queue.clone(), positions, nth }))
+}
+
+/// Passes a transaction's messages to partition 0.
+pub(super) fn pass<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: u32,
+    command: &Transact,
+    queue: &str,
+    messages: Messages<'_>,
+) -> Result<Vec<PositionRun>, Stop> {
+    let (namespace, Some(source @ 1..)) = partitions::split(&command.namespace) else {
+        return Err(Refusal::UnknownQueue(queue.into()).into());
+    };
+    pass_to_first(tx, (id, namespace, source), queue, messages, command.tolerance() != Tolerance::None)?;
+    Ok(vec![PositionRun { first_position: 0, count: messages.lengths.len() as u32, duplicate: false }])
+}
+
+/// The queues of a subject, each with its id if this partition has it.
+pub(super) fn routed_to<S: Store>(
+    tx: &Tx<'_, S>,
+    id: u32,
+    (command, subject): (&Transact, &str),
+    owners: &mut Owners,
+) -> Result<BTreeMap<String, Option<QueueId>>, Stop> {
+    if command.routes.is_empty() {
+        let found = routes::find(&tx.rows, id, subject, owners)?;
+        return Ok(found.into_iter().map(|(name, queue)| (name, Some(queue))).collect());
+    }
+    let names = command.routes.iter().find(|route| route.subject == subject).map_or(&[][..], |it| &it.queues);
+    let find =
+        |name: &String| Ok((name.clone(), lookup::find_queue(&tx.rows, id, Name::queue("routes", name)?)?));
+    names.iter().map(find).collect()
+}
+
+/// Refuses KV keys beside a lease whose queue places keys differently from the namespace's other queues.
+pub(super) fn check_keys<S: Store>(tx: &mut Tx<'_, S>, id: u32, command: &Transact) -> Result<(), Stop> {
+    if !command.namespace.contains('@') {
+        return Ok(());
+    }
+    let required = command.require.iter().filter_map(|one| match &one.condition {
+        Some(Condition::Version(version)) => Some(&version.key),
+        _ => None,
+    });
+    let is_own =
+        |key: &String| !key.starts_with(partitions::REPLY_PREFIX) && !key.starts_with(IDEMPOTENCY_PREFIX);
+    if !required.chain(command.put.iter().map(|put| &put.key)).any(is_own) {
+        return Ok(());
+    }
+    let held = command.require.iter().filter_map(|one| match &one.condition {
+        Some(Condition::Held(leases)) => Some(&leases.queue),
+        _ => None,
+    });
+    let (keys, mut last) = (tx.namespace(id)?.key_partitions, None);
+    for queue in command.settle.iter().map(|lease| &lease.queue).chain(held) {
+        if last.replace(queue) != Some(queue)
+            && let (_, partitions @ 2..) = lookup::whole_queue(&tx.rows, &command.namespace, queue)?
+            && partitions != keys
+        {
+            return Err(Refusal::CrossPartition { queue: queue.clone(), partitions, keys }.into());
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,172 @@
+//! Reads what waits to be relayed to other partitions.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use quorate_terms::partitions::bind;
+use quorate_terms::routing::EXCHANGES;
+
+use super::error::ReadError;
+use super::rows::queue_row;
+use crate::command::{Cargo, Parcel, Relay};
+use crate::limits::{DEFINITIONS_IN_TRANSIT_MAX, RELAY_BYTES, RELAY_PARCELS_MAX};
+use crate::message::{KEYED, Message, PRIORITISED};
+use crate::names::Name;
+use crate::reply::{Problem, Refusal, Span};
+use crate::store::{Read, StoreError};
+use crate::tables::row::{self, StoredParcel, Transit};
+use crate::tables::{Key, QueueId, Table, key};
+use crate::{lookup, routes, shared};
+
+/// An outbox to other partitions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outbound {
+    /// Identifies it in the shard.
+    pub key: Bytes,
+    /// The namespace, without a partition.
+    pub namespace: String,
+    /// The partition that has it.
+    pub source: u32,
+    /// The partition that its messages are for.
+    pub target: u32,
+    /// What it holds.
+    pub cargo: Cargo,
+    /// As in [`Relay`].
+    pub queue: String,
+    /// How many messages or definitions it holds.
+    pub messages: u64,
+}
+
+/// A parcel in an outbox.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Waiting {
+    /// The numbers of its messages.
+    pub numbers: Range<u64>,
+    /// The partitions that are to get it; none if its queue was deleted.
+    pub targets: Range<u32>,
+    /// Of a definition: its queue.
+    pub queue: String,
+}
+
+/// The outboxes of one partition, or of the whole shard.
+pub fn outboxes(store: &impl Read, namespace: Option<&str>) -> Result<Vec<Outbound>, ReadError> {
+    let id = namespace.map(|name| lookup::namespace(store, name)).transpose()?;
+    let all = id.map_or_else(|| key::all(Table::Transit), key::transits);
+    let (mut from, mut found) = (all.clone(), Vec::new());
+    while let Some((place, value)) = store.first(&from, &all.end())? {
+        let row: Transit = row::decode(&place, value)?;
+        let (key, cargo) = (Bytes::copy_from_slice(&place), row.cargo());
+        let Transit { namespace, source, target, queue, messages, .. } = row;
+        found.push(Outbound { key, namespace, source, target, cargo, queue, messages });
+        from = Key::read(&place)?.next();
+    }
+    Ok(found)
+}
+
+/// The oldest parcels of an outbox: as many as one relay takes, or all definitions.
+pub fn waiting(store: &impl Read, outbox: &[u8]) -> Result<Vec<Waiting>, StoreError> {
+    let place = Key::read(outbox)?;
+    let Some(row) = row::get::<Transit>(store, &place)? else { return Ok(Vec::new()) };
+    let queue = QueueId { namespace: key::namespace_of_transit(&place)?, queue: row.queue_id };
+    let is_deleted = row.queue_id != 0 && store.get(&key::queue(queue))?.is_none();
+    let is_defining = row.cargo() == Cargo::Definitions;
+    let most = if is_defining { DEFINITIONS_IN_TRANSIT_MAX as usize } else { RELAY_PARCELS_MAX };
+    let all = key::transit_orders(&place);
+    let (mut from, mut found) = (all.clone(), Vec::new());
+    while found.len() < most
+        && let Some((order, _)) = store.first(&from, &all.end())?
+    {
+        let StoredParcel { parcel, targets_end, queue, .. } = stored(store, key::last_u64(&order)?)?;
+        let targets =
+            if is_defining { 1..targets_end } else { row.target..row.target + u32::from(!is_deleted) };
+        found.push(Waiting { numbers: parcel.number..parcel.end(), targets, queue });
+        from = Key::read(&order)?.next();
+    }
+    Ok(found)
+}
+
+fn stored(store: &impl Read, number: u64) -> Result<StoredParcel, StoreError> {
+    row::get(store, &key::parcel(number))?
+        .ok_or_else(|| StoreError(format!("the parcel {number} is missing")))
+}
+
+/// The command that takes the first of these parcels to a partition. Trimmed ones are skipped.
+pub fn relay(
+    store: &impl Read,
+    outbox: &Outbound,
+    target: u32,
+    numbers: &[u64],
+) -> Result<Relay, StoreError> {
+    let (namespace, mut parcels, mut bytes) = (key::namespace_of_transit(&outbox.key)?, Vec::new(), 0);
+    let queue = row::get::<Transit>(store, &Key::read(&outbox.key)?)?.map_or(0, |row| row.queue_id);
+    let row = row::get::<row::Queue>(store, &key::queue(QueueId { namespace, queue }))?;
+    let row::Partitioning { origin, defined, .. } = row.and_then(|row| row.partitioning).unwrap_or_default();
+    for number in numbers.iter().take(RELAY_PARCELS_MAX) {
+        let Some(stored) = row::get::<StoredParcel>(store, &key::parcel(*number))? else { continue };
+        bytes +=
+            stored.parcel.lengths.iter().map(|length| *length as usize + size_of::<u32>()).sum::<usize>();
+        if bytes > RELAY_BYTES && !parcels.is_empty() {
+            break;
+        }
+        let messages = shared::read(store, namespace, stored.shared)?;
+        parcels.push(Parcel { messages, origin, defined, ..stored.parcel });
+    }
+    let (source, cargo, queue) = (outbox.source, outbox.cargo.into(), outbox.queue.clone());
+    Ok(Relay { namespace: bind(&outbox.namespace, target), source, cargo, queue, parcels })
+}
+
+/// Whether some of these messages have not arrived yet. Returns the outbox of the first.
+pub fn in_transit(store: &impl Read, span: Span) -> Result<Option<Bytes>, StoreError> {
+    let found = store.first(&key::parcel(span.first), &key::parcel(span.last).next())?;
+    found.map(|(place, value)| Ok(row::decode::<StoredParcel>(&place, value)?.outbox)).transpose()
+}
+
+/// The last definition of a queue that some partition does not have yet.
+pub fn defining(store: &impl Read, namespace: &str, queue: &str) -> Result<Option<Span>, ReadError> {
+    let log = Transit { cargo: Cargo::Definitions.into(), ..Transit::default() };
+    let all = waiting(store, &key::transit(lookup::namespace(store, namespace)?, &log))?;
+    let last = all.into_iter().rfind(|one| one.queue == queue);
+    Ok(last.map(|one| Span { first: one.numbers.start, last: one.numbers.start }))
+}
+
+/// The number of a queue's partitions; 0 if it is not partitioned.
+pub fn partitions(store: &impl Read, namespace: &str, queue: &str) -> Result<u32, ReadError> {
+    Ok(lookup::whole_queue(store, namespace, queue)?.1)
+}
+
+/// The queues that a subject is routed to.
+pub fn routed_to(store: &impl Read, namespace: &str, subject: &str) -> Result<Vec<String>, ReadError> {
+    let found = routes::find(store, lookup::namespace(store, namespace)?, subject, &mut Default::default())?;
+    Ok(found.into_keys().collect())
+}
+
+/// Refuses a message for which this partition has no queue or exchange, or which its queue does not take.
+/// `attributes` are those of its batch.
+pub fn check_target(
+    store: &impl Read,
+    (namespace, queue): (&str, &str),
+    message: &Message,
+    attributes: u32,
+) -> Result<(), ReadError> {
+    let invalid = |field, problem: Problem| Err(Refusal::Invalid { field, problem }.into());
+    match queue {
+        EXCHANGES if Name::queue("exchange", &message.exchange()).is_err() => Ok(()),
+        EXCHANGES => super::exchange(store, namespace, &message.exchange()).map(drop),
+        _ => {
+            let (id, count) = lookup::whole_queue(store, namespace, queue)?;
+            let settings = queue_row(store, id)?.settings;
+            if attributes & PRIORITISED != 0 && !settings.priorities {
+                invalid("priority", "priorities are not enabled in the queue's settings".into())
+            } else if attributes & KEYED == 0 && settings.retain.latest_per_key {
+                invalid("key", "required, because the queue retains the latest message per key".into())
+            } else if let Some(given) = message.partition.filter(|given| (2..=*given).contains(&count)) {
+                invalid(
+                    "partition",
+                    Problem::NotWithin { found: given.into(), min: 0, max: (count - 1).into() },
+                )
+            } else {
+                Ok(())
+            }
+        }
+    }
+}

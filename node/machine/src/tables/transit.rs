@@ -1,0 +1,85 @@
+//! Row types for partitioned queues, and for what waits to be relayed to other partitions.
+
+use bytes::Bytes;
+
+use crate::command::{Cargo, Parcel};
+use crate::reply::Span;
+
+/// A queue's place among its partitions.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Partitioning {
+    /// The namespace, without a partition.
+    #[prost(string, tag = "1")]
+    pub namespace: String,
+    #[prost(string, tag = "2")]
+    pub name: String,
+    #[prost(uint32, tag = "3")]
+    pub count: u32,
+    /// The partition that this row belongs to.
+    #[prost(uint32, tag = "4")]
+    pub own: u32,
+    /// Gets the next batch whose messages name no partition, key or id.
+    #[prost(uint32, tag = "5")]
+    pub turn: u32,
+    /// See [`crate::command::Definition::origin`].
+    #[prost(uint64, tag = "6")]
+    pub origin: u64,
+    /// The number of the last definition that this partition has.
+    #[prost(uint64, tag = "7")]
+    pub defined: u64,
+}
+
+/// An outbox to another partition. See [`super::Table::Transit`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Transit {
+    /// The namespace, without a partition.
+    #[prost(string, tag = "1")]
+    pub namespace: String,
+    #[prost(uint32, tag = "2")]
+    pub source: u32,
+    /// 0 for definitions, whose parcels name their targets.
+    #[prost(uint32, tag = "3")]
+    pub target: u32,
+    #[prost(enumeration = "Cargo", tag = "4")]
+    pub cargo: i32,
+    #[prost(string, tag = "5")]
+    pub queue: String,
+    /// The id of that queue in the source, for placed messages. They are discarded once it is deleted.
+    #[prost(uint64, tag = "6")]
+    pub queue_id: u64,
+    #[prost(uint64, tag = "7")]
+    pub messages: u64,
+    #[prost(uint64, tag = "8")]
+    pub bytes: u64,
+}
+
+/// See [`super::Table::Parcel`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct StoredParcel {
+    /// Without its messages.
+    #[prost(message, required, tag = "1")]
+    pub parcel: Parcel,
+    /// The shared row that holds them.
+    #[prost(uint64, tag = "2")]
+    pub shared: u64,
+    /// Its key in [`super::Table::Transit`].
+    #[prost(bytes = "bytes", tag = "3")]
+    pub outbox: Bytes,
+    /// Of a definition: it goes to the partitions from 1 up to this one, exclusive.
+    #[prost(uint32, tag = "4")]
+    pub targets_end: u32,
+    /// Of a definition: its queue.
+    #[prost(string, tag = "5")]
+    pub queue: String,
+}
+
+/// How far a partition has taken one outbox of another. See [`super::Table::Relayed`].
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct Relayed {
+    /// It has everything below this number.
+    #[prost(uint64, tag = "1")]
+    pub next: u64,
+    /// What it passed on of the parcels that the source may send again.
+    #[prost(message, optional, tag = "2")]
+    pub onward: Option<Span>,
+}

@@ -1,0 +1,119 @@
+//! Stores what a partition has to relay to others, in order, in one outbox per queue and target.
+//!
+//! Parcels keep their messages in [shared rows](crate::shared), as pending copies do. The shard's leader
+//! sends them (`ops/relay.rs` takes them), and trims those that have arrived.
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use crate::command::{Cargo, Op, Parcel, TrimRelayed};
+use crate::effect::Effect;
+use crate::error::{Done, Stop};
+use crate::limits::{DEFINITIONS_IN_TRANSIT_MAX, ENTRY_PARCELS_MAX, PENDING_COPIES_MAX, TRANSIT_BYTES_MAX};
+use crate::reply::{Refusal, Reply, Span};
+use crate::shared;
+use crate::store::{Store, StoreError};
+use crate::tables::row::{self, Ids, StoredParcel, Transit};
+use crate::tables::{Key, key};
+use crate::tx::Tx;
+
+/// How the messages of the current command get their partitions.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Placing {
+    /// By their partition, key or id. The others stay where they are.
+    #[default]
+    Local,
+    /// The same, but the others rotate by batch.
+    Rotating,
+    /// As `Rotating`, for messages that were accepted in another partition and can no longer be refused.
+    Passing,
+    /// They have reached their partition.
+    Arrived,
+}
+
+impl Placing {
+    pub(crate) fn of(op: &Op) -> Self {
+        match op {
+            Op::Publish(one) if !one.namespace.contains('@') => Self::Rotating,
+            Op::Transact(one) if !one.namespace.contains('@') => Self::Rotating,
+            _ => Self::Local,
+        }
+    }
+}
+
+/// What an entry has put in transit.
+#[derive(Default)]
+pub(crate) struct Sent {
+    /// By the current command.
+    pub(crate) span: Option<Span>,
+    parcels: u64,
+}
+
+/// Backpressure: refuses more for an outbox that is full.
+pub(crate) fn check_room<S: Store>(tx: &Tx<'_, S>, namespace: u32, to: &Transit) -> Result<(), Stop> {
+    // Only the state knows how many parcels a batch makes, so the leader cannot limit them.
+    if tx.sent.parcels > ENTRY_PARCELS_MAX {
+        return Err(Refusal::Postponed.into());
+    }
+    let Transit { messages, bytes, .. } =
+        row::get(&tx.rows, &key::transit(namespace, to))?.unwrap_or_default();
+    if to.cargo() == Cargo::Definitions
+        && (messages >= DEFINITIONS_IN_TRANSIT_MAX || bytes >= TRANSIT_BYTES_MAX)
+    {
+        let what = "changes of queues that wait for a partition";
+        return Err(Refusal::LimitReached { what, limit: DEFINITIONS_IN_TRANSIT_MAX }.into());
+    }
+    if messages >= PENDING_COPIES_MAX || bytes >= TRANSIT_BYTES_MAX {
+        return Err(Refusal::TransitFull { partition: to.target, messages, bytes }.into());
+    }
+    Ok(())
+}
+
+/// Appends a parcel to an outbox, and numbers it.
+pub(crate) fn push<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    to: Transit,
+    mut stored: StoredParcel,
+) -> Result<(), StoreError> {
+    let place = key::transit(namespace, &to);
+    let mut outbox = row::get(&tx.rows, &place)?.unwrap_or(to);
+    let (count, messages) = (stored.parcel.lengths.len() as u64, std::mem::take(&mut stored.parcel.messages));
+    outbox.messages += count;
+    outbox.bytes += messages.len() as u64;
+    tx.put_message(&place, &outbox)?;
+    let mut ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
+    // After a data loss, targets must not take new parcels for repeats.
+    let first = ids.last_relayed.max(ids.numbers_from) + 1;
+    ids.last_relayed = first + count - 1;
+    tx.put_message(&key::ids(), &ids)?;
+    (stored.parcel.number, stored.outbox) = (first, Bytes::copy_from_slice(&place));
+    stored.shared = shared::create(tx, namespace, messages, Vec::new())?;
+    tx.rows.insert(&key::parcel(first), stored.encode_to_vec().into())?;
+    tx.rows.insert(&key::transit_order(&place, first), Bytes::new())?;
+    tx.sent.span = Span::join(tx.sent.span, Some(Span { first, last: ids.last_relayed }));
+    tx.sent.parcels += 1;
+    if tx.effects.last() != Some(&Effect::InTransit) {
+        tx.effects.push(Effect::InTransit);
+    }
+    Ok(())
+}
+
+pub(crate) fn trim<S: Store>(tx: &mut Tx<'_, S>, command: &TrimRelayed) -> Done {
+    for number in &command.numbers {
+        let Some(stored) = row::get::<StoredParcel>(&tx.rows, &key::parcel(*number))? else { continue };
+        let (place, Parcel { lengths, .. }) = (Key::read(&stored.outbox)?, stored.parcel);
+        let mut outbox: Transit = row::get(&tx.rows, &place)?.unwrap_or_default();
+        outbox.messages = outbox.messages.saturating_sub(lengths.len() as u64);
+        outbox.bytes = outbox.bytes.saturating_sub(lengths.into_iter().map(u64::from).sum());
+        match outbox.messages {
+            0 => tx.rows.delete(&place)?,
+            _ => tx.put_message(&place, &outbox)?,
+        }
+        tx.rows.delete(&key::parcel(*number))?;
+        tx.rows.remove(&key::transit_order(&place, *number), &[])?;
+        shared::release(tx, key::namespace_of_transit(&place)?, stored.shared)?;
+    }
+    tx.effects.push(Effect::InTransit);
+    Ok(Reply::Done)
+}

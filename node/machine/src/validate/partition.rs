@@ -1,0 +1,49 @@
+//! Validates the commands that partition a queue or relay between partitions.
+
+use quorate_terms::partitions::{PARTITIONS_MAX, split};
+use quorate_terms::routing::EXCHANGES;
+
+use super::field::{at_most, invalid, known, namespace, queue};
+use crate::command::{Cargo, PartitionQueue, Relay, TrimRelayed};
+use crate::limits::{PUBLISH_MESSAGES_MAX, RELAY_PARCELS_MAX};
+use crate::reply::{Problem, Refusal};
+
+pub(crate) fn partition_queue(command: &PartitionQueue) -> Result<(), Refusal> {
+    if !(2..=PARTITIONS_MAX).contains(&command.partitions) {
+        let found = command.partitions.into();
+        return invalid("partitions", Problem::NotWithin { found, min: 2, max: PARTITIONS_MAX.into() });
+    }
+    match command.raises {
+        true => queue(&command.create.namespace, "name", &command.create.name),
+        false => super::create_queue(&command.create),
+    }
+}
+
+pub(crate) fn relay(command: &Relay) -> Result<(), Refusal> {
+    namespace(&command.namespace)?;
+    known::<Cargo>("cargo", command.cargo)?;
+    let is_fit = match (command.cargo(), split(&command.namespace).1) {
+        (Cargo::Placed, Some(_)) => !["", EXCHANGES].contains(&command.queue.as_str()),
+        (Cargo::Unplaced, Some(0)) => true,
+        (Cargo::Definitions, Some(1..)) => command.queue.is_empty(),
+        _ => false,
+    };
+    if !is_fit {
+        return invalid("cargo", "does not fit the partition or the queue");
+    }
+    at_most("parcels", command.parcels.len() as u64, RELAY_PARCELS_MAX as u64, "parcels")?;
+    command.parcels.iter().try_for_each(|parcel| {
+        at_most("number", parcel.number, u64::MAX / 2, "")?;
+        // A dead letter has more headers than its original, so it may exceed the size of a publish.
+        let is_whole =
+            parcel.lengths.iter().map(|length| *length as usize).sum::<usize>() == parcel.messages.len();
+        match is_whole && (1..=PUBLISH_MESSAGES_MAX).contains(&parcel.lengths.len()) {
+            true => Ok(()),
+            false => invalid("parcels", "a parcel has no messages, too many, or wrong lengths"),
+        }
+    })
+}
+
+pub(crate) fn trim_relayed(command: &TrimRelayed) -> Result<(), Refusal> {
+    at_most("numbers", command.numbers.len() as u64, RELAY_PARCELS_MAX as u64, "parcels")
+}

@@ -1,0 +1,246 @@
+//! Tests of partitioned queues. Each shard is a state machine of its own, and the tests relay between them.
+
+pub mod largest;
+mod model;
+mod random;
+mod relays;
+mod rules;
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_machine::MemoryStore;
+use quorate_machine::command::{
+    Attach, Cargo, CreateQueue, Definition, Op, Parcel, PartitionQueue, Publish, PublishTo, PutNamespace,
+    Quotas, Relay, SubDefinition, Transact, TrimRelayed,
+};
+use quorate_machine::message::{Message, attributes};
+use quorate_machine::read::{self, Outbound, Waiting};
+use quorate_machine::reply::{Outcome, Refusal, Reply};
+use quorate_terms::partitions::bind;
+
+use crate::common::{World, holder};
+
+/// The shard of each partition of the namespace `default`. Two of them share one.
+const SHARDS: [usize; 4] = [0, 1, 0, 2];
+const PARTITIONS: u32 = SHARDS.len() as u32;
+
+struct Cluster([World; 3]);
+
+impl Cluster {
+    fn new() -> Self {
+        let mut cluster = Self([World::new(), World::new(), World::new()]);
+        (1..PARTITIONS).for_each(|at| drop(cluster.ok(at, add_partition(at))));
+        cluster
+    }
+
+    /// Applies commands in partition 0, and relays their results.
+    fn with(ops: impl IntoIterator<Item = Op>) -> Self {
+        let mut cluster = Self::new();
+        ops.into_iter().for_each(|op| cluster.define(op));
+        cluster
+    }
+
+    fn world(&mut self, at: u32) -> &mut World {
+        &mut self.0[SHARDS[at as usize]]
+    }
+
+    fn store(&self, at: u32) -> &MemoryStore {
+        &self.0[SHARDS[at as usize]].store
+    }
+
+    fn run(&mut self, at: u32, op: impl Into<Op>) -> Outcome {
+        self.world(at).one(op.into())
+    }
+
+    #[track_caller]
+    fn ok(&mut self, at: u32, op: impl Into<Op>) -> Reply {
+        self.run(at, op).expect("it is accepted")
+    }
+
+    #[track_caller]
+    fn define(&mut self, op: impl Into<Op>) {
+        self.ok(0, op);
+        self.drain();
+    }
+
+    fn outboxes(&self, at: u32) -> Vec<Outbound> {
+        read::outboxes(self.store(at), Some(&bound(at))).expect("the partition exists")
+    }
+
+    fn waiting(&self, outbox: &Outbound) -> Vec<Waiting> {
+        read::waiting(self.store(outbox.source), &outbox.key).expect("memory works")
+    }
+
+    /// The command for all that an outbox has for a target.
+    fn relay(&self, outbox: &Outbound, target: u32) -> Relay {
+        let some = self.waiting(outbox).into_iter().filter(|one| one.targets.contains(&target));
+        let numbers: Vec<u64> = some.map(|one| one.numbers.start).collect();
+        read::relay(self.store(outbox.source), outbox, target, &numbers).expect("memory works")
+    }
+
+    /// The same for the first outbox of a partition with this cargo.
+    #[track_caller]
+    fn relay_of(&self, (source, target): (u32, u32), cargo: Cargo) -> Relay {
+        let is_it =
+            |one: &Outbound| one.cargo == cargo && (cargo == Cargo::Definitions || one.target == target);
+        self.relay(&self.outboxes(source).into_iter().find(is_it).expect("the outbox exists"), target)
+    }
+
+    /// Returns the number below which the target has everything, and why it takes no more.
+    fn deliver(&mut self, target: u32, relay: &Relay) -> (u64, Option<Refusal>) {
+        match self.run(target, relay.clone()) {
+            Ok(Reply::Relayed { next, blocked, .. }) => (next, blocked.map(|why| *why)),
+            Ok(other) => panic!("{other:?}"),
+            Err(refusal) => (0, Some(refusal)),
+        }
+    }
+
+    /// Relays and trims until no more parcels arrive.
+    fn drain(&mut self) {
+        let mut has_trimmed = false;
+        for outbox in (0..PARTITIONS).flat_map(|at| self.outboxes(at)).collect::<Vec<_>>() {
+            let mut arrived = self.waiting(&outbox);
+            for target in 0..PARTITIONS {
+                let relay = self.relay(&outbox, target);
+                let next = if relay.parcels.is_empty() { 0 } else { self.deliver(target, &relay).0 };
+                arrived.retain(|one| !one.targets.contains(&target) || one.numbers.end <= next);
+            }
+            has_trimmed |= !arrived.is_empty();
+            self.ok(
+                outbox.source,
+                TrimRelayed { numbers: arrived.iter().map(|one| one.numbers.start).collect() },
+            );
+        }
+        if has_trimmed {
+            self.drain();
+        }
+    }
+
+    fn in_transit(&self) -> u64 {
+        (0..PARTITIONS).flat_map(|at| self.outboxes(at)).map(|outbox| outbox.messages).sum()
+    }
+
+    /// What the default subscription has in one partition.
+    #[track_caller]
+    fn messages(&self, at: u32, queue: &str) -> Vec<Message> {
+        let (found, _) = read::peek(self.store(at), &bound(at), queue, "", 0, 1000, None).expect("it exists");
+        found.into_iter().map(|one| Message::decode(one.message).expect("a message")).collect()
+    }
+
+    #[track_caller]
+    fn bodies(&self, at: u32, queue: &str) -> String {
+        self.messages(at, queue).into_iter().flat_map(|message| message.body).map(char::from).collect()
+    }
+}
+
+fn bound(at: u32) -> String {
+    bind("default", at)
+}
+
+pub fn add_partition(at: u32) -> Op {
+    PutNamespace { name: bound(at), revision: 0, quotas: Some(Quotas::default()) }.into()
+}
+
+fn plain(name: &str) -> CreateQueue {
+    CreateQueue { name: name.into(), ..CreateQueue::default() }
+}
+
+fn partitioned(create: CreateQueue, partitions: u32) -> Op {
+    PartitionQueue { create, partitions, ..PartitionQueue::default() }.into()
+}
+
+fn raise(name: &str, partitions: u32) -> PartitionQueue {
+    PartitionQueue {
+        create: plain(name),
+        partitions,
+        raises: true,
+        remaps_keys: true,
+        lacks_partitions: false,
+    }
+}
+
+/// One message for each character, all for one partition.
+fn assigned(partition: u32, bodies: &str) -> Vec<Message> {
+    let partition = Some(partition);
+    bodies.bytes().map(|body| Message { body: vec![body].into(), partition, ..Message::default() }).collect()
+}
+
+fn batch(queue: &str, messages: &[Message]) -> PublishTo {
+    let attributes = messages.iter().fold(0, |all, message| all | attributes(message));
+    let (lengths, messages) = Publish::pack(&messages.iter().map(Message::encode_to_vec).collect::<Vec<_>>());
+    PublishTo { queue: queue.into(), lengths, messages, attributes }
+}
+
+fn publish(namespace: &str, queue: &str, messages: &[Message]) -> Publish {
+    let PublishTo { queue, lengths, messages, attributes } = batch(queue, messages);
+    Publish { namespace: namespace.into(), queue, lengths, messages, attributes, ..Publish::default() }
+}
+
+fn transact(namespace: &str, queue: &str, messages: &[Message]) -> Transact {
+    Transact { namespace: namespace.into(), publish: vec![batch(queue, messages)], ..Transact::default() }
+}
+
+fn attach(namespace: &str, queue: &str, credit: u32) -> Attach {
+    Attach {
+        namespace: namespace.into(),
+        queue: queue.into(),
+        session: holder(9),
+        credit,
+        ..Attach::default()
+    }
+}
+
+/// Samples for the golden files and for mutation. They need a queue `jobs` and partition 1, and leave a row
+/// in each table of partitions.
+pub fn everything_new() -> Vec<Op> {
+    let parcel = |number, PublishTo { lengths, messages, attributes, .. }| Parcel {
+        number,
+        lengths,
+        messages,
+        attributes,
+        ..Parcel::default()
+    };
+    let relay = |(source, target), cargo: Cargo, queue: &str, parcel| {
+        let (namespace, queue) = (bound(target), queue.into());
+        Op::from(Relay { namespace, source, cargo: cargo.into(), queue, parcels: vec![parcel] })
+    };
+    let subs = vec![SubDefinition { name: "default".into(), is_paused: true, ..SubDefinition::default() }];
+    let definition = Definition {
+        name: "parts".into(),
+        partitions: 2,
+        key_partitions: 2,
+        subs,
+        origin: 7,
+        ..Definition::default()
+    };
+    let messages = Bytes::from(definition.encode_to_vec());
+    let definition =
+        Parcel { number: 1, lengths: vec![messages.len() as u32], messages, ..Parcel::default() };
+    let passed =
+        Parcel { is_forwarded: true, may_be_unroutable: true, ..parcel(5, batch("", &assigned(0, "c"))) };
+    vec![
+        partitioned(plain("parts"), 2),
+        relay((0, 1), Cargo::Definitions, "", definition),
+        publish("", "parts", &[assigned(1, "ab"), assigned(0, "z")].concat()).into(),
+        relay(
+            (0, 1),
+            Cargo::Placed,
+            "parts",
+            Parcel { origin: 7, ..parcel(2, batch("", &assigned(1, "ab"))) },
+        ),
+        relay((1, 0), Cargo::Unplaced, "jobs", passed),
+        transact(&bound(1), "jobs", &assigned(0, "d")).into(),
+        // The definition, without and with an epoch before it.
+        TrimRelayed { numbers: vec![1, 1_001] }.into(),
+    ]
+}
+
+#[test]
+fn samples_of_relays_are_stored() {
+    let mut world = World::new();
+    for op in [plain("jobs").into(), add_partition(1)].into_iter().chain(everything_new()) {
+        let reply = world.one(op);
+        assert!(!matches!(reply, Err(_) | Ok(Reply::Relayed { blocked: Some(_), .. })), "{reply:?}");
+    }
+    assert_eq!(read::stat(&world.store, &bound(1), "parts", "").map(|stat| stat.length).ok(), Some(2));
+}

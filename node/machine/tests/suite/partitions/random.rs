@@ -1,0 +1,463 @@
+//! Gives the same random history to the shards and to the [model](super::model), and compares them after each
+//! step. Relays are partial, repeated, late, and out of order between outboxes.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use proptest::prelude::*;
+use proptest::sample::{Index, select};
+use proptest::{collection, option};
+use quorate_machine::command::{
+    Cargo, CreateQueue, CreateSub, DeleteSub, Detach, Filter, Forward, OnExhausted, Op, OpenProducer,
+    Outcome as Settled, Pause, Publish, QueueSettings, Relay, Settings as Delivery, Settle, Tick, Transact,
+    TrimRelayed, UpdateQueue, UpdateSub,
+};
+use quorate_machine::message::Message;
+use quorate_machine::read::{self, Outbound};
+use quorate_machine::reply::{Refusal, Reply};
+
+use super::model::{DEAD, EVERYWHERE, Entry, Item, Model, Refused, Settings, Way};
+use super::{Cluster, PARTITIONS, attach, batch, bound, partitioned, plain, publish, raise};
+use crate::common::{holder, range};
+use crate::outbox::delete;
+
+const NAMES: [&str; 3] = ["a", "b", DEAD];
+
+#[derive(Clone, Debug)]
+enum Step {
+    /// Creates the queue with this many partitions, or raises it to them.
+    Partition(&'static str, u32),
+    Change(&'static str, Change),
+    /// Without a partition it is unbound.
+    Publish {
+        at: Option<u32>,
+        queue: &'static str,
+        messages: Vec<Message>,
+        in_session: bool,
+    },
+    Resend(u32),
+    Transact(Option<u32>, Vec<(&'static str, Vec<Message>)>),
+    Consume {
+        at: u32,
+        queue: &'static str,
+        count: u32,
+        fails: bool,
+    },
+    /// Relays the first parcels that some target lacks, now or only later.
+    Send {
+        lane: Index,
+        parcels: usize,
+        is_late: bool,
+        is_answered: bool,
+    },
+    /// Any earlier relay arrives, perhaps again.
+    Arrive(Index),
+    Trim(u32),
+    Tick(u32),
+    Drain,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Change {
+    Delete,
+    /// Deletes it, and creates it again with this many partitions.
+    Replace(u32),
+    Limit(u64),
+    Rule,
+    /// Creates, pauses or deletes the second subscription.
+    Spare,
+}
+
+fn messages() -> impl Strategy<Value = Vec<Message>> + Clone {
+    let (key, id) =
+        (select(&["", "", "", "k1", "k2", "k3", "k4"][..]), select(&["", "", "", "i", "j", "k"][..]));
+    let (subject, partition) = (select(&["a", "b", EVERYWHERE][..]), option::weighted(0.15, 0..PARTITIONS));
+    let one = (key, id, subject, partition).prop_map(|(key, id, subject, partition)| Message {
+        key: key.into(),
+        id: id.into(),
+        subject: subject.into(),
+        partition,
+        ..Message::default()
+    });
+    collection::vec(one, 1..6)
+}
+
+fn count() -> impl Strategy<Value = u32> + Clone {
+    select(&[0, 2, 3, 4, 4][..])
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    let (at, queue, flag) = (|| 0..PARTITIONS, || select(&NAMES[..]), any::<bool>);
+    let change = prop_oneof![
+        1 => Just(Change::Delete),
+        1 => count().prop_map(Change::Replace),
+        3 => (0..5u64).prop_map(Change::Limit),
+        2 => Just(Change::Rule),
+        2 => Just(Change::Spare),
+    ];
+    let parts = collection::vec((select(&["a", "b", DEAD, ""][..]), messages()), 1..3);
+    let send = (any::<Index>(), 1..4usize, prop::bool::weighted(0.2), prop::bool::weighted(0.7))
+        .prop_map(|(lane, parcels, is_late, is_answered)| Step::Send { lane, parcels, is_late, is_answered });
+    prop_oneof![
+        2 => (queue(), count()).prop_map(|(queue, count)| Step::Partition(queue, count)),
+        4 => (select(&NAMES[..2]), change).prop_map(|(queue, change)| Step::Change(queue, change)),
+        6 => (option::weighted(0.6, at()), queue(), messages(), flag())
+            .prop_map(|(at, queue, messages, in_session)| Step::Publish { at, queue, messages, in_session }),
+        1 => at().prop_map(Step::Resend),
+        5 => (option::of(at()), parts).prop_map(|(at, parts)| Step::Transact(at, parts)),
+        4 => (at(), select(&NAMES[..2]), 1..4u32, flag())
+            .prop_map(|(at, queue, count, fails)| Step::Consume { at, queue, count, fails }),
+        16 => send,
+        5 => any::<Index>().prop_map(Step::Arrive),
+        3 => at().prop_map(Step::Trim),
+        2 => prop_oneof![at().prop_map(Step::Tick), Just(Step::Drain)],
+    ]
+}
+
+/// A relay on its way, for the shard and for the model.
+#[derive(Clone)]
+struct Flight {
+    outbox: Outbound,
+    target: u32,
+    relay: Relay,
+    parcels: Vec<Vec<Item>>,
+}
+
+struct Run {
+    cluster: Cluster,
+    model: Model,
+    flights: Vec<Flight>,
+    /// What the sources have heard: by source, outbox and target, the number below which all has arrived.
+    heard: BTreeMap<(u32, Bytes, u32), u64>,
+    /// By partition: the last batch of its producer.
+    sessions: Vec<Publish>,
+    published: u32,
+}
+
+fn way(outbox: &Outbound) -> Way {
+    Way { source: outbox.source, target: outbox.target, cargo: outbox.cargo, queue: outbox.queue.clone() }
+}
+
+fn refused(refusal: Refusal) -> Refused {
+    match refusal {
+        Refusal::UnknownQueue(_) => Refused::UnknownQueue,
+        Refusal::Unroutable(_) => Refused::Unroutable,
+        Refusal::QueueFull { .. } => Refused::Full,
+        Refusal::Invalid { field: "partition", .. } => Refused::Invalid,
+        other => panic!("the model does not know {other:?}"),
+    }
+}
+
+fn entering(at: Option<u32>) -> (u32, String, Entry) {
+    at.map_or((0, String::new(), Entry::Unbound), |at| (at, bound(at), Entry::Bound))
+}
+
+fn routes(name: &str) -> Vec<String> {
+    vec![name.into(), EVERYWHERE.into()]
+}
+
+/// A message that fails once leaves the queue.
+fn delivery() -> Delivery {
+    Delivery { max_attempts: 1, on_exhausted: OnExhausted::Discard.into(), ..Delivery::default() }
+}
+
+impl Run {
+    fn new() -> Self {
+        let mut cluster = Cluster::new();
+        let open = |at| {
+            let open = OpenProducer {
+                namespace: bound(at),
+                session: "p".into(),
+                holder: holder(1),
+                ..OpenProducer::default()
+            };
+            let Reply::ProducerOpened(opened) = cluster.ok(at, open) else { panic!("it opens a session") };
+            Publish { producer: opened.producer, epoch: opened.epoch, first_seq: 1, ..Publish::default() }
+        };
+        let sessions = (0..PARTITIONS).map(open).collect();
+        Self {
+            cluster,
+            model: Model::default(),
+            flights: Vec::new(),
+            heard: BTreeMap::new(),
+            sessions,
+            published: 0,
+        }
+    }
+
+    fn step(&mut self, step: Step) {
+        match step {
+            Step::Partition(name, count) => self.partition(name, count),
+            Step::Change(name, change) => self.change(name, change),
+            Step::Publish { at, queue, messages, in_session } => {
+                self.publish(at, queue, messages, in_session)
+            }
+            Step::Resend(at) => {
+                if let Ok(Reply::Published { positions } | Reply::Relaying { positions, .. }) =
+                    self.cluster.run(at, self.sessions[at as usize].clone())
+                {
+                    assert!(positions.iter().all(|run| run.duplicate), "{positions:?}");
+                }
+            }
+            Step::Transact(at, mut parts) => {
+                let (at, namespace, entry) = entering(at);
+                parts.iter_mut().for_each(|(_, messages)| self.number(messages));
+                let publish = parts.iter().map(|(queue, messages)| batch(queue, messages)).collect();
+                let reply = self.cluster.run(at, Transact { namespace, publish, ..Transact::default() });
+                assert_eq!(reply.map(drop).map_err(refused), self.model.transact(at, entry, &parts));
+            }
+            Step::Consume { at, queue, count, fails } => self.consume(at, queue, count, fails),
+            Step::Send { lane, parcels, is_late, is_answered } => {
+                let all = self.due(parcels);
+                self.flights.extend((!all.is_empty()).then(|| lane.get(&all).clone()));
+                if !is_late && !all.is_empty() {
+                    self.arrive(lane.get(&all), is_answered);
+                }
+            }
+            Step::Arrive(_) if self.flights.is_empty() => {}
+            Step::Arrive(which) => self.arrive(&which.get(&self.flights).clone(), true),
+            Step::Trim(at) => self.trim(at),
+            Step::Tick(at) => drop(self.cluster.ok(at, Tick {})),
+            Step::Drain => self.drain(),
+        }
+        self.compare();
+    }
+
+    /// Gives each message a body of its own.
+    fn number(&mut self, messages: &mut [Message]) {
+        for message in messages {
+            self.published += 1;
+            message.body = self.published.to_string().into();
+        }
+    }
+
+    fn partition(&mut self, name: &str, partitions: u32) {
+        let before = self.model.settings(0, name);
+        let create = CreateQueue { settings: delivery(), routes: routes(name), ..plain(name) };
+        let op = match before {
+            Some(before) if partitions <= before.partitions => return,
+            Some(_) => raise(name, partitions).into(),
+            None if partitions == 0 => create.into(),
+            None => partitioned(create, partitions),
+        };
+        self.cluster.ok(0, op);
+        self.model.define(name, Some(Settings { partitions, ..before.unwrap_or_default() }));
+    }
+
+    fn change(&mut self, queue: &str, change: Change) {
+        let Some(mut settings) = self.model.settings(0, queue) else { return };
+        let (namespace, name) = (String::new(), "spare".to_owned());
+        let op: Op = match change {
+            Change::Delete => {
+                self.cluster.ok(0, delete(queue));
+                return self.model.define(queue, None);
+            }
+            Change::Replace(partitions) => {
+                self.change(queue, Change::Delete);
+                return self.partition(queue, partitions);
+            }
+            Change::Limit(max_length) => {
+                settings.max_length = max_length;
+                let own = QueueSettings { max_length, ..QueueSettings::default() };
+                UpdateQueue { namespace, name: queue.into(), queue: own, revision: 0, routes: routes(queue) }
+                    .into()
+            }
+            Change::Rule => {
+                settings.forwards ^= true;
+                let exhausted = if settings.forwards { DEAD } else { "" }.into();
+                let forward = Forward { exhausted, ..Forward::default() };
+                UpdateSub { queue: queue.into(), settings: delivery(), forward, ..UpdateSub::default() }
+                    .into()
+            }
+            Change::Spare => {
+                settings.spare = settings.spare.map_or(Some(false), |is_paused| (!is_paused).then_some(true));
+                let filter = Some(Filter { subject: "nothing".into(), headers: Vec::new() });
+                match settings.spare {
+                    Some(false) => {
+                        CreateSub { queue: queue.into(), name, filter, ..CreateSub::default() }.into()
+                    }
+                    Some(true) => Pause { namespace, queue: queue.into(), name, paused: true }.into(),
+                    None => DeleteSub { namespace, queue: queue.into(), name }.into(),
+                }
+            }
+        };
+        self.cluster.ok(0, op);
+        self.model.define(queue, Some(settings));
+    }
+
+    fn publish(&mut self, at: Option<u32>, queue: &str, mut messages: Vec<Message>, in_session: bool) {
+        let (at, namespace, entry) = entering(at);
+        self.number(&mut messages);
+        let (mut command, last) = (publish(&namespace, queue, &messages), &mut self.sessions[at as usize]);
+        if in_session {
+            let first_seq = last.first_seq + last.lengths.len() as u64;
+            command = Publish { producer: last.producer, epoch: last.epoch, first_seq, ..command };
+        }
+        let reply = self.cluster.run(at, command.clone()).map(drop).map_err(refused);
+        assert_eq!(reply, self.model.publish(at, entry, queue, &messages));
+        if in_session && reply.is_ok() {
+            *last = command;
+        }
+    }
+
+    fn consume(&mut self, at: u32, queue: &str, count: u32, fails: bool) {
+        let expected = self.model.consume(at, queue, count as usize, fails);
+        if expected == 0 {
+            return;
+        }
+        let Reply::Attached(session) = self.cluster.ok(at, attach(&bound(at), queue, count)) else {
+            panic!("it attaches")
+        };
+        let (world, consumer) = (self.cluster.world(at), session.consumer);
+        let outcome = if fails { Settled::Retry } else { Settled::Ack };
+        let ranges: Vec<_> = world.got().into_iter().map(|got| range(got, 1, outcome)).collect();
+        assert_eq!(ranges.len(), expected);
+        // In one entry, so that it gets no more.
+        let detach = Detach { consumer, generation: session.generation, died: false };
+        let replies =
+            world.entry(vec![Settle { consumer, ranges, reasons: Vec::new() }.into(), detach.into()]);
+        assert!(replies.iter().all(Result::is_ok), "{replies:?}");
+    }
+
+    fn lacks(&self, outbox: &Outbound, target: u32, parcel: &read::Waiting) -> bool {
+        let next = self.heard.get(&(outbox.source, outbox.key.clone(), target));
+        parcel.targets.contains(&target) && next.is_none_or(|next| *next < parcel.numbers.end)
+    }
+
+    /// The relays that could be sent now, with at most so many parcels each.
+    fn due(&self, most: usize) -> Vec<Flight> {
+        let mut all = Vec::new();
+        for outbox in (0..PARTITIONS).flat_map(|at| self.cluster.outboxes(at)) {
+            let (waiting, modelled) = (self.cluster.waiting(&outbox), self.model.outboxes.get(&way(&outbox)));
+            for target in 0..PARTITIONS {
+                let both = waiting.iter().zip(modelled.into_iter().flatten());
+                let some = both.filter(|(one, _)| self.lacks(&outbox, target, one)).take(most);
+                let (numbers, parcels): (Vec<_>, Vec<_>) =
+                    some.map(|(one, items)| (one.numbers.start, items.clone())).unzip();
+                if !parcels.is_empty() {
+                    let relay = read::relay(self.cluster.store(outbox.source), &outbox, target, &numbers);
+                    all.push(Flight {
+                        outbox: outbox.clone(),
+                        target,
+                        relay: relay.expect("memory works"),
+                        parcels,
+                    });
+                }
+            }
+        }
+        all
+    }
+
+    fn arrive(&mut self, Flight { outbox, target, relay, parcels }: &Flight, is_answered: bool) {
+        let (next, blocked) = self.cluster.deliver(*target, relay);
+        assert_eq!(
+            blocked.map(refused),
+            self.model.deliver(&way(outbox), *target, parcels).err(),
+            "{relay:?}"
+        );
+        if is_answered {
+            let heard = self.heard.entry((outbox.source, outbox.key.clone(), *target)).or_default();
+            *heard = next.max(*heard);
+        }
+    }
+
+    fn trim(&mut self, at: u32) {
+        for outbox in self.cluster.outboxes(at) {
+            let waiting = self.cluster.waiting(&outbox);
+            let stays =
+                |one: &read::Waiting| one.targets.clone().any(|target| self.lacks(&outbox, target, one));
+            let numbers: Vec<u64> =
+                waiting.iter().filter(|one| !stays(one)).map(|one| one.numbers.start).collect();
+            // The model has forgotten what belongs to a deleted queue.
+            if let Some(parcels) =
+                self.model.outboxes.get_mut(&way(&outbox)).filter(|_| !waiting[0].targets.is_empty())
+            {
+                let mut each = waiting.iter();
+                parcels.retain(|_| each.next().is_some_and(|one| !numbers.contains(&one.numbers.start)));
+            }
+            if !numbers.is_empty() {
+                self.cluster.ok(at, TrimRelayed { numbers });
+            }
+        }
+    }
+
+    /// Enough rounds for a definition, a message that partition 0 passes on, and its arrival.
+    fn drain(&mut self) {
+        for _ in 0..3 {
+            self.due(usize::MAX).iter().for_each(|flight| self.arrive(flight, true));
+            (0..PARTITIONS).for_each(|at| self.trim(at));
+        }
+    }
+
+    fn settings(&self, at: u32, name: &str) -> Option<Settings> {
+        let store = self.cluster.store(at);
+        let (queue, subs) =
+            (read::queue(store, &bound(at), name).ok()?, read::subs(store, &bound(at), name).ok()?);
+        let (forwards, spare) = (subs[0].forward.exhausted == DEAD, subs.get(1).map(|sub| sub.paused));
+        Some(Settings { partitions: queue.partitions, max_length: queue.queue.max_length, forwards, spare })
+    }
+
+    fn compare(&self) {
+        for (at, name) in (0..PARTITIONS).flat_map(|at| NAMES.map(|name| (at, name))) {
+            assert_eq!(self.settings(at, name), self.model.settings(at, name), "{name} in {at}");
+        }
+        for ((at, name), queue) in &self.model.queues {
+            // Forwarded copies have headers that the model leaves out.
+            let stored = self.cluster.messages(*at, name).into_iter();
+            let stored: Vec<Message> = stored.map(|one| Message { headers: Vec::new(), ..one }).collect();
+            assert_eq!(stored, queue.messages, "{name} in {at}");
+        }
+        let mut stored = BTreeMap::<Way, Vec<usize>>::new();
+        for outbox in (0..PARTITIONS).flat_map(|at| self.cluster.outboxes(at)) {
+            for one in self.cluster.waiting(&outbox).into_iter().filter(|one| !one.targets.is_empty()) {
+                stored.entry(way(&outbox)).or_default().push(one.numbers.count());
+            }
+        }
+        let modelled = self.model.outboxes.iter().filter(|(_, parcels)| !parcels.is_empty());
+        assert_eq!(
+            stored,
+            modelled.map(|(way, parcels)| (way.clone(), parcels.iter().map(Vec::len).collect())).collect()
+        );
+    }
+
+    /// Once every queue exists and has room, everything arrives, and all partitions agree.
+    fn finish(&mut self) {
+        for name in NAMES {
+            self.step(Step::Partition(name, 0));
+            self.step(Step::Change(name, Change::Limit(0)));
+        }
+        self.step(Step::Drain);
+        assert_eq!(self.cluster.in_transit(), 0);
+        for (at, name) in (1..PARTITIONS).flat_map(|at| NAMES.map(|name| (at, name))) {
+            assert_eq!(self.settings(at, name), self.settings(0, name).filter(|first| at < first.partitions));
+        }
+        let late = self.flights.iter().filter(|flight| flight.outbox.cargo != Cargo::Unplaced);
+        let before = self.cluster.0.each_ref().map(|world| world.store.clone());
+        for Flight { target, relay, .. } in late {
+            self.cluster.deliver(*target, relay);
+        }
+        assert!(
+            self.cluster.0.iter().map(|world| &world.store).eq(&before),
+            "a late relay changed something"
+        );
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn partitions_match_the_model(
+        counts in [count(), count(), count()],
+        steps in collection::vec(step(), 0..80),
+    ) {
+        let mut run = Run::new();
+        NAMES.into_iter().zip(counts).for_each(|(name, count)| run.step(Step::Partition(name, count)));
+        run.step(Step::Change("a", Change::Rule));
+        if steps.len() % 4 > 0 {
+            run.step(Step::Drain);
+        }
+        steps.into_iter().for_each(|step| run.step(step));
+        run.finish();
+    }
+}

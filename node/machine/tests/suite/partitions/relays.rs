@@ -1,0 +1,310 @@
+//! Tests how messages and definitions get from one partition to another.
+
+use quorate_machine::command::{
+    BeginEpoch, Cargo, CreateQueue, CreateSub, DeleteSub, OnFull, OpenProducer, Order, Pause, Publish,
+    PutNamespace, SetSubOptions, Settings, Start, StartKind, SubOptions, Tick, Transact, UpdateSub,
+};
+use quorate_machine::limits::{DEFINITIONS_IN_TRANSIT_MAX, SHARED_BYTES_MIN, TRANSIT_BYTES_MAX};
+use quorate_machine::message::{Header, Message};
+use quorate_machine::read::{self, SubInfo};
+use quorate_machine::reply::{PositionRun, Refusal, Reply, Span};
+use quorate_machine::tables::Table;
+use quorate_terms::routing::{EXCHANGE_HEADER, EXCHANGES};
+
+use super::{Cluster, add_partition, assigned, attach, bound, partitioned, plain, publish, raise, transact};
+use crate::common::{World, holder};
+use crate::exchanges::bind;
+use crate::outbox::{delete, limited, set_limit};
+
+fn with_jobs() -> Cluster {
+    Cluster::with([partitioned(plain("jobs"), 2)])
+}
+
+impl Cluster {
+    fn has_rows(&self, at: u32, tables: &[Table]) -> bool {
+        self.store(at).rows().any(|(key, _)| tables.iter().any(|table| *table as u8 == key[0]))
+    }
+
+    fn is_in_transit(&self, at: u32, span: Span) -> bool {
+        read::in_transit(self.store(at), span).expect("memory works").is_some()
+    }
+
+    /// Returns the producer and its epoch.
+    fn open(&mut self, at: u32) -> (u64, u64) {
+        let open = OpenProducer {
+            namespace: bound(at),
+            session: "p".into(),
+            holder: holder(1),
+            ..OpenProducer::default()
+        };
+        let Reply::ProducerOpened(opened) = self.ok(at, open) else { panic!("it opens a session") };
+        (opened.producer, opened.epoch)
+    }
+
+    /// The subscriptions of `jobs`, without what differs between partitions.
+    fn subs(&self, at: u32) -> Vec<SubInfo> {
+        let all = read::subs(self.store(at), &bound(at), "jobs").expect("it exists");
+        all.into_iter().map(|sub| SubInfo { revision: 0, stat: read::Stat::default(), ..sub }).collect()
+    }
+}
+
+#[test]
+fn repeated_relay_is_stored_once() {
+    let cluster = &mut with_jobs();
+    cluster.ok(0, publish("", "jobs", &assigned(1, "ab")));
+    let first = cluster.relay_of((0, 1), Cargo::Placed);
+    cluster.ok(0, publish("", "jobs", &assigned(1, "c")));
+    let both = cluster.relay_of((0, 1), Cargo::Placed);
+    for relay in [&first, &first, &both, &first, &both] {
+        assert_eq!(cluster.deliver(1, relay).1, None);
+    }
+    assert_eq!(cluster.bodies(1, "jobs"), "abc");
+}
+
+#[test]
+fn messages_wait_for_the_definition_of_their_queue() {
+    let cluster = &mut Cluster::new();
+    cluster.ok(0, partitioned(plain("jobs"), 2));
+    cluster.ok(0, publish("", "jobs", &assigned(1, "a")));
+    let early = cluster.relay_of((0, 1), Cargo::Placed);
+    assert_eq!(cluster.deliver(1, &early), (0, Some(Refusal::UnknownQueue("jobs".into()))));
+    assert!(read::defining(cluster.store(0), "", "jobs").is_ok_and(|span| span.is_some()));
+    cluster.drain();
+    assert_eq!(cluster.bodies(1, "jobs"), "a");
+    assert_eq!(read::defining(cluster.store(0), "", "jobs").ok(), Some(None));
+}
+
+#[test]
+fn messages_never_enter_an_earlier_or_later_queue_of_the_same_name() {
+    let cluster = &mut with_jobs();
+    cluster.ok(1, publish(&bound(1), "jobs", &assigned(0, "o")));
+    cluster.ok(0, delete("jobs"));
+    cluster.ok(0, partitioned(plain("jobs"), 2));
+    cluster.ok(0, publish("", "jobs", &assigned(1, "n")));
+    // Partition 1 still has the old queue.
+    for (source, target) in [(0, 1), (1, 0)] {
+        let relay = cluster.relay_of((source, target), Cargo::Placed);
+        assert_eq!(cluster.deliver(target, &relay), (0, Some(Refusal::UnknownQueue("jobs".into()))));
+    }
+    cluster.drain();
+    assert_eq!([0, 1].map(|at| cluster.bodies(at, "jobs")), ["", "n"]);
+    assert_eq!(cluster.in_transit(), 0);
+}
+
+#[test]
+fn parcel_larger_than_the_limit_of_its_target_is_taken_in_parts() {
+    let cluster = &mut Cluster::with([partitioned(limited("jobs", 2, OnFull::Reject), 2)]);
+    cluster.ok(0, publish("", "jobs", &assigned(1, "abcde")));
+    let relay = cluster.relay_of((0, 1), Cargo::Placed);
+    for (limit, bodies) in [(2, "ab"), (2, "ab"), (3, "abc")] {
+        cluster.define(set_limit("jobs", limit));
+        let (next, blocked) = cluster.deliver(1, &relay);
+        assert!(matches!(blocked, Some(Refusal::QueueFull { .. })), "{blocked:?}");
+        assert_eq!((next - relay.parcels[0].number, cluster.bodies(1, "jobs")), (limit, bodies.into()));
+        assert_eq!(cluster.in_transit(), 5);
+    }
+    cluster.define(set_limit("jobs", 5));
+    assert_eq!((cluster.bodies(1, "jobs"), cluster.in_transit()), ("abcde".into(), 0));
+}
+
+#[test]
+fn full_outbox_refuses_only_what_is_for_its_target() {
+    let cluster = &mut Cluster::with([partitioned(plain("jobs"), 3)]);
+    cluster.0.iter_mut().for_each(|world| world.unchecked = true);
+    let body = vec![0; TRANSIT_BYTES_MAX as usize / 8].into();
+    let large = publish("", "jobs", &[Message { body, partition: Some(1), ..Message::default() }]);
+    (0..8).for_each(|_| drop(cluster.ok(0, large.clone())));
+    let mixed = [assigned(0, "a"), assigned(2, "b"), assigned(1, "c")].concat();
+    for refusal in [cluster.run(0, publish("", "jobs", &mixed)), cluster.run(0, transact("", "jobs", &mixed))]
+    {
+        assert!(
+            matches!(refusal, Err(Refusal::TransitFull { partition: 1, messages: 8, .. })),
+            "{refusal:?}"
+        );
+    }
+    assert_eq!((cluster.bodies(0, "jobs"), cluster.in_transit()), (String::new(), 8));
+    cluster.ok(0, publish("", "jobs", &mixed[..2]));
+    cluster.drain();
+    cluster.ok(0, publish("", "jobs", &mixed));
+}
+
+#[test]
+fn changes_are_refused_while_too_many_wait_for_a_partition() {
+    let cluster = &mut with_jobs();
+    cluster.world(0).unchecked = true;
+    (1..=DEFINITIONS_IN_TRANSIT_MAX).for_each(|limit| drop(cluster.ok(0, set_limit("jobs", limit))));
+    let refusal = cluster.run(0, set_limit("jobs", 1));
+    assert!(
+        matches!(refusal, Err(Refusal::LimitReached { limit: DEFINITIONS_IN_TRANSIT_MAX, .. })),
+        "{refusal:?}"
+    );
+    let shown = read::queue(cluster.store(0), "", "jobs").expect("it exists");
+    assert_eq!(shown.queue.max_length, DEFINITIONS_IN_TRANSIT_MAX);
+}
+
+#[test]
+fn body_that_queues_share_arrives_whole_through_an_exchange() {
+    let cluster = &mut with_jobs();
+    cluster.define(plain("audit"));
+    ["jobs", "audit"].into_iter().for_each(|queue| cluster.define(bind("amq.fanout", queue, "")));
+    let headers = vec![Header { name: EXCHANGE_HEADER.into(), value: "amq.fanout".into() }];
+    let body = "x".repeat(2 * SHARED_BYTES_MIN);
+    let message = |to| Message {
+        body: body.clone().into(),
+        headers: headers.clone(),
+        partition: Some(to),
+        ..Message::default()
+    };
+    for at in [0, 3] {
+        cluster.ok(at, transact(&bound(at), EXCHANGES, &[message(0), message(1)]));
+    }
+    cluster.drain();
+    assert!(cluster.has_rows(0, &[Table::Link]), "the body is shared");
+    assert!((0..2).all(|at| cluster.messages(at, "jobs") == [message(at), message(at)]));
+    assert!(cluster.bodies(0, "audit") == body.repeat(4));
+    ["jobs", "audit"].into_iter().for_each(|queue| cluster.define(delete(queue)));
+    for at in [0, 1, 3] {
+        cluster.ok(at, Tick {});
+        assert!(
+            !cluster.has_rows(at, &[Table::Body, Table::Link, Table::Pin, Table::Parcel]),
+            "partition {at}"
+        );
+    }
+}
+
+#[test]
+fn parcels_after_a_data_loss_are_not_taken_for_repeats() {
+    let cluster = &mut with_jobs();
+    let backup = cluster.store(1).clone();
+    cluster.ok(1, publish(&bound(1), "jobs", &assigned(0, "abc")));
+    cluster.drain();
+    cluster.world(1).store = backup;
+    cluster.ok(1, BeginEpoch { numbers_from: 1000 });
+    cluster.ok(1, publish(&bound(1), "jobs", &assigned(0, "d")));
+    cluster.drain();
+    assert_eq!(cluster.bodies(0, "jobs"), "abcd");
+}
+
+#[test]
+fn partition_that_lost_its_state_adopts_the_next_definition() {
+    let cluster = &mut with_jobs();
+    let (queue, name) = (|| "jobs".to_owned(), || "audit".to_owned());
+    let backup = cluster.store(1).clone();
+    cluster.define(CreateSub { queue: queue(), name: name(), ..CreateSub::default() });
+    let options = SubOptions { keep_status_ms: 60_000, ..SubOptions::default() };
+    cluster.define(SetSubOptions { queue: queue(), name: name(), options, ..SetSubOptions::default() });
+    cluster.define(Pause { queue: queue(), name: name(), paused: true, ..Pause::default() });
+    cluster.define(DeleteSub { queue: queue(), name: "default".into(), ..DeleteSub::default() });
+    let mut empty = World::new();
+    empty.one(add_partition(1)).expect("it is new");
+    for (limit, store) in [(7, backup), (8, empty.store)] {
+        cluster.world(1).store = store;
+        cluster.define(set_limit("jobs", limit));
+        assert_eq!((cluster.subs(1), cluster.in_transit()), (cluster.subs(0), 0));
+        let shown = read::queue(cluster.store(1), &bound(1), "jobs").expect("it exists");
+        assert_eq!((shown.partitions, shown.queue.max_length), (2, limit));
+    }
+}
+
+#[test]
+fn change_that_partition_0_accepts_is_adopted_by_one_with_messages_and_consumers() {
+    let cluster = &mut with_jobs();
+    cluster.ok(1, publish(&bound(1), "jobs", &assigned(1, "abc")));
+    cluster.ok(1, attach(&bound(1), "jobs", 1));
+    let none = Settings::default();
+    for settings in [
+        Settings { order: Order::Key.into(), ..none },
+        Settings { auto_ack: true, ..none },
+        Settings { max_lag: 1, lease_ms: 5000, ..none },
+    ] {
+        let _ = cluster.run(0, UpdateSub { queue: "jobs".into(), settings, ..UpdateSub::default() });
+        cluster.drain();
+        assert_eq!((cluster.subs(1), cluster.in_transit()), (cluster.subs(0), 0));
+    }
+    assert_eq!(cluster.subs(1)[0].settings.lease_ms, 5000);
+}
+
+#[test]
+fn new_subscription_starts_at_the_same_point_in_every_partition() {
+    let cluster = &mut with_jobs();
+    cluster.define(publish("", "jobs", &[assigned(0, "a"), assigned(1, "b")].concat()));
+    for (name, kind, length) in [("all", StartKind::Earliest, 1), ("new", StartKind::Latest, 0)] {
+        let start = Start { kind: kind.into(), at: 0 };
+        cluster.define(CreateSub { queue: "jobs".into(), name: name.into(), start, ..CreateSub::default() });
+        for at in 0..2 {
+            assert_eq!(
+                read::stat(cluster.store(at), &bound(at), "jobs", name).map(|it| it.length).ok(),
+                Some(length)
+            );
+        }
+    }
+}
+
+#[test]
+fn partition_is_not_deleted_while_it_has_messages_in_transit() {
+    let cluster = &mut Cluster::with([CreateQueue { routes: vec![">".into()], ..plain("jobs") }.into()]);
+    let remove = PutNamespace { name: bound(1), revision: 1, quotas: None };
+    cluster.ok(1, transact(&bound(1), "jobs", &assigned(0, "a")));
+    assert_eq!(
+        cluster.run(1, remove.clone()),
+        Err(Refusal::InUse { name: bound(1), what: "messages in transit" })
+    );
+    cluster.define(raise("jobs", 2));
+    assert_eq!(cluster.bodies(0, "jobs"), "a");
+    // What waits for a deleted queue is discarded with it.
+    cluster.ok(1, publish(&bound(1), "jobs", &assigned(0, "b")));
+    cluster.define(delete("jobs"));
+    assert!(cluster.has_rows(1, &[Table::Relayed]));
+    cluster.ok(1, remove);
+    for at in 0..2 {
+        cluster.ok(at, Tick {});
+        assert!(
+            !cluster.has_rows(at, &[Table::Relayed, Table::Transit, Table::Parcel, Table::Body]),
+            "partition {at}"
+        );
+    }
+}
+
+#[test]
+fn repeated_batch_waits_for_the_same_messages() {
+    let cluster = &mut with_jobs();
+    let (producer, epoch) = cluster.open(0);
+    let messages = [assigned(1, "ab"), assigned(0, "c"), assigned(1, "d")].concat();
+    let command = Publish { producer, epoch, first_seq: 1, ..publish("", "jobs", &messages) };
+    let runs = |duplicate| {
+        [(0, 2), (1, 1), (0, 1)]
+            .map(|(first_position, count)| PositionRun { first_position, count, duplicate })
+            .to_vec()
+    };
+    let Reply::Relaying { positions, transit } = cluster.ok(0, command.clone()) else { panic!("some leave") };
+    assert_eq!(positions, runs(false));
+    let (first_seq, later) = (5, publish("", "jobs", &assigned(0, "e")));
+    assert!(matches!(
+        cluster.ok(0, Publish { producer, epoch, first_seq, ..later }),
+        Reply::Published { .. }
+    ));
+    for is_in_transit in [true, false] {
+        assert_eq!(cluster.ok(0, command.clone()), Reply::Relaying { positions: runs(true), transit });
+        assert_eq!(cluster.is_in_transit(0, transit), is_in_transit);
+        cluster.drain();
+    }
+    assert_eq!([0, 1].map(|at| cluster.bodies(at, "jobs")), ["ce", "abd"]);
+}
+
+#[test]
+fn repeated_transaction_and_relay_wait_for_the_same_messages() {
+    let cluster = &mut with_jobs();
+    let (producer, epoch) = cluster.open(3);
+    let command = Transact { producer, epoch, seq: 1, ..transact(&bound(3), "jobs", &assigned(1, "a")) };
+    let spans = [false, true].map(|duplicate| match cluster.ok(3, command.clone()) {
+        Reply::Transacted(done) if done.duplicate == duplicate => done.transit,
+        other => panic!("{other:?}"),
+    });
+    assert!(spans[0] == spans[1] && spans[0].is_some_and(|span| cluster.is_in_transit(3, span)));
+    let relay = cluster.relay_of((3, 0), Cargo::Unplaced);
+    let first = cluster.ok(0, relay.clone());
+    assert!(matches!(first, Reply::Relayed { onward: Some(span), .. } if cluster.is_in_transit(0, span)));
+    assert_eq!(cluster.ok(0, relay), first);
+    cluster.drain();
+    assert_eq!(cluster.bodies(1, "jobs"), "a");
+}

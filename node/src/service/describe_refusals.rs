@@ -1,0 +1,156 @@
+//! The client-facing form of the state machine's refusals.
+
+use quorate_machine::reply::{Found, Part, Problem, Refusal};
+
+use super::describe::{Describe, Description, Details, facts};
+use super::reason::Reason;
+
+impl Describe for Refusal {
+    fn describe(&self) -> Description {
+        let told = Description::new(reason(self), self.to_string());
+        let told = match self {
+            Self::LagReached { .. } => {
+                told.action("start a consumer, seek or delete the subscription, or raise its max_lag")
+            }
+            Self::PreconditionFailed { part: Part::Settle, .. } => told.action(Reason::StaleLease.action()),
+            _ => told,
+        };
+        Description { details: details(self), ..told }
+    }
+}
+
+fn reason(refusal: &Refusal) -> Reason {
+    match refusal {
+        Refusal::Invalid { .. } => Reason::Invalid,
+        Refusal::UnknownNamespace(_) => Reason::UnknownNamespace,
+        Refusal::NamespaceExists(_) => Reason::NamespaceExists,
+        Refusal::NamespaceInUse { .. } => Reason::NamespaceInUse,
+        Refusal::UnknownExchange(_) => Reason::UnknownExchange,
+        Refusal::InUse { .. } => Reason::InUse,
+        Refusal::QuotaReached { .. } => Reason::QuotaReached,
+        Refusal::UnknownQueue(_) => Reason::UnknownQueue,
+        Refusal::UnknownSubscription(_) => Reason::UnknownSubscription,
+        Refusal::QueueExists(_) | Refusal::SettingsDiffer { is_queue: true, .. } => Reason::QueueExists,
+        Refusal::SubscriptionExists(_) | Refusal::SettingsDiffer { .. } => Reason::SubscriptionExists,
+        Refusal::UnknownUser(_) | Refusal::UnknownToken(_) => Reason::UnknownUser,
+        Refusal::UserExists(_) => Reason::UserExists,
+        Refusal::LastAdmin => Reason::LastAdmin,
+        Refusal::AccessChanged => Reason::AccessChanged,
+        Refusal::RevisionChanged { .. } => Reason::RevisionChanged,
+        Refusal::LastSubscription => Reason::LastSubscription,
+        Refusal::OutOfRange { .. } => Reason::OutOfRange,
+        Refusal::UnknownMessage(_) | Refusal::UnknownId(_) => Reason::UnknownMessage,
+        Refusal::NotDelayed(_) => Reason::NotDelayed,
+        Refusal::QueueFull { .. } | Refusal::LagReached { .. } | Refusal::CopiesPending { .. } => {
+            Reason::QueueFull
+        }
+        Refusal::TransitFull { .. } => Reason::QueueFull,
+        Refusal::PartitionRequired { .. } => Reason::PartitionRequired,
+        Refusal::TooFewPartitions(_) => Reason::TooFewPartitions,
+        Refusal::CrossPartition { .. } => Reason::CrossPartition,
+        Refusal::Postponed => Reason::Overloaded,
+        Refusal::Unroutable(_) => Reason::Unroutable,
+        Refusal::PreconditionFailed { .. } => Reason::PreconditionFailed,
+        Refusal::LimitReached { .. } => Reason::LimitReached,
+        Refusal::UnknownProducer => Reason::UnknownProducer,
+        Refusal::ProducerFenced { .. } | Refusal::ProducerTaken { .. } => Reason::ProducerFenced,
+        Refusal::SequenceGap { .. } => Reason::SequenceGap,
+        Refusal::ReceiptForgotten { .. } => Reason::ReceiptForgotten,
+        Refusal::UnknownConsumer => Reason::UnknownConsumer,
+        Refusal::ConsumerFenced { .. } => Reason::ConsumerFenced,
+        Refusal::StaleLease => Reason::StaleLease,
+        Refusal::NeverLeased => Reason::NeverLeased,
+    }
+}
+
+fn details(refusal: &Refusal) -> Details {
+    match refusal {
+        Refusal::Invalid { field, problem } => of_invalid(field, problem),
+        Refusal::UnknownNamespace(name) | Refusal::NamespaceExists(name) => facts([("namespace", name)]),
+        Refusal::NamespaceInUse { queues, keys } => facts([("queues", queues), ("keys", keys)]),
+        Refusal::QuotaReached { what, limit } => facts([("what", what), ("limit", limit)]),
+        Refusal::UnknownQueue(name) | Refusal::QueueExists(name) => facts([("queue", name)]),
+        Refusal::SettingsDiffer { is_queue, name, .. } => {
+            facts([(if *is_queue { "queue" } else { "subscription" }, name)])
+        }
+        Refusal::UnknownSubscription(name) | Refusal::SubscriptionExists(name) => {
+            facts([("subscription", name)])
+        }
+        Refusal::RevisionChanged { given, current }
+        | Refusal::ProducerFenced { given, current }
+        | Refusal::ConsumerFenced { given, current } => facts([("given", given), ("current", current)]),
+        Refusal::OutOfRange { position, first, next } => {
+            facts([("position", position), ("first", first), ("next", next)])
+        }
+        Refusal::UnknownMessage(position) | Refusal::NotDelayed(position) => facts([("position", position)]),
+        Refusal::UnknownExchange(name) => facts([("exchange", name)]),
+        Refusal::InUse { name, what } => facts([("name", name), ("what", what)]),
+        Refusal::UnknownId(id) => facts([("id", id)]),
+        Refusal::UnknownUser(name) | Refusal::UserExists(name) => facts([("user", name)]),
+        Refusal::UnknownToken(name) => facts([("token", name)]),
+        Refusal::QueueFull { what, holds, more, limit } => {
+            facts([("what", what), ("holds", holds), ("more", more), ("limit", limit)])
+        }
+        Refusal::CopiesPending { messages, bytes } => {
+            facts([("what", &"pending copies"), ("holds", messages), ("bytes", bytes)])
+        }
+        Refusal::LagReached { subscription, holds, more, limit } => facts([
+            ("subscription", subscription),
+            ("what", &"messages"),
+            ("holds", holds),
+            ("more", more),
+            ("limit", limit),
+        ]),
+        Refusal::TransitFull { partition, messages, bytes } => facts([
+            ("what", &"messages in transit"),
+            ("partition", partition),
+            ("holds", messages),
+            ("bytes", bytes),
+        ]),
+        Refusal::PartitionRequired { queue, partitions }
+        | Refusal::CrossPartition { queue, partitions, .. } => {
+            facts([("queue", queue), ("partitions", partitions)])
+        }
+        Refusal::TooFewPartitions(partitions) => facts([("partitions", partitions)]),
+        Refusal::Unroutable(subject) => facts([("subject", subject)]),
+        Refusal::PreconditionFailed { part, nth, found } => of_precondition(*part, *nth, *found),
+        Refusal::LimitReached { what, limit } => facts([("what", what), ("limit", limit)]),
+        Refusal::ProducerTaken { epoch } => facts([("current", epoch)]),
+        Refusal::SequenceGap { given, last } => facts([("given", given), ("last", last)]),
+        Refusal::ReceiptForgotten { given, acked } => facts([("given", given), ("acked", acked)]),
+        Refusal::LastSubscription
+        | Refusal::Postponed
+        | Refusal::LastAdmin
+        | Refusal::AccessChanged
+        | Refusal::UnknownProducer
+        | Refusal::UnknownConsumer
+        | Refusal::StaleLease
+        | Refusal::NeverLeased => Vec::new(),
+    }
+}
+
+fn of_invalid(field: &'static str, problem: &Problem) -> Details {
+    match problem {
+        Problem::Over { found, limit, unit: _ } => {
+            facts([("field", &field), ("found", found), ("limit", limit)])
+        }
+        Problem::NotWithin { found, min, max } => {
+            facts([("field", &field), ("found", found), ("least", min), ("limit", max)])
+        }
+        Problem::Other(_) => facts([("field", &field)]),
+    }
+}
+
+fn of_precondition(part: Part, nth: u32, found: Found) -> Details {
+    let part = match part {
+        Part::Require => "require",
+        Part::Settle => "settle",
+        Part::TakeParked => "take_parked",
+    };
+    let (Found::Version(value)
+    | Found::Tail(value)
+    | Found::Length(value)
+    | Found::NotHeld(value)
+    | Found::NotParked(value)) = found;
+    facts([("part", &part), ("nth", &nth), ("found", &value)])
+}

@@ -1,0 +1,151 @@
+//! Empties a shard's outboxes. Each target of an outbox has one relay in flight, which keeps their order.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use prost::Message as _;
+use quorate_machine::command::{Cargo, Parcel, Relay, TrimRelayed};
+use quorate_machine::limits::RELAY_PARCELS_MAX;
+use quorate_machine::read::{self, Outbound, Waiting};
+use quorate_raft::directory::RelayResponse;
+use quorate_simpoint::{Bug, buggify, planted};
+use quorate_terms::partitions::bind;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep};
+
+use crate::service::Service;
+use crate::service::describe::Describe as _;
+use crate::service::served::Served;
+
+/// Relays in flight from one shard to another.
+const IN_FLIGHT_MAX: usize = 32;
+/// A blocked outbox waits as long as it has been blocked, within these bounds.
+const RETRY_MIN: Duration = Duration::from_millis(20);
+const RETRY_MAX: Duration = Duration::from_secs(1);
+
+impl Service {
+    /// Relays whenever this node leads the shard.
+    pub(in crate::service) async fn keep_relaying(self, served: Arc<Served>) {
+        let mut leadership = served.shard.leadership.clone();
+        while leadership.wait_for(|now| now.mine).await.is_ok() {
+            tokio::select! {
+                biased;
+                _ = served.shard.lost_leadership() => {}
+                () = self.drain_all(&served) => {}
+            }
+            served.relays.blocked.lock().clear();
+        }
+    }
+
+    async fn drain_all(&self, served: &Served) {
+        let mut changes = served.shard.hub.transit_changes();
+        let (mut draining, mut keys) = (FuturesUnordered::new(), BTreeSet::new());
+        loop {
+            // A state that cannot be read ends its replica.
+            let all = read::outboxes(&served.shard.state().read(), None).unwrap_or_default();
+            let new = all.into_iter().filter(|outbox| keys.insert(outbox.key.clone()));
+            draining.extend(new.map(|outbox| self.drain_outbox(served, outbox)));
+            loop {
+                tokio::select! {
+                    biased;
+                    Some(key) = draining.next() => drop(keys.remove(&key)),
+                    _ = changes.changed() => break,
+                }
+            }
+        }
+    }
+
+    /// Returns the outbox's key once it is empty.
+    async fn drain_outbox(&self, served: &Served, outbox: Outbound) -> Bytes {
+        let (shard, mut changes) = (&served.shard, served.shard.hub.transit_changes());
+        let (mut next, mut busy, mut sending) = (BTreeMap::new(), BTreeSet::new(), FuturesUnordered::new());
+        loop {
+            changes.mark_unchanged();
+            let waiting = read::waiting(&shard.state().read(), &outbox.key).unwrap_or_default();
+            if waiting.is_empty() {
+                served.relays.blocked.lock().retain(|(key, _), _| *key != outbox.key);
+                return outbox.key.clone();
+            }
+            let (arrived, lacking) = sort(&waiting, &next);
+            if !arrived.is_empty() {
+                if !matches!(shard.proposer.propose(TrimRelayed { numbers: arrived }.into()).await, Ok(Ok(_)))
+                {
+                    sleep(RETRY_MIN).await;
+                }
+                continue;
+            }
+            let idle = lacking.into_iter().filter(|(target, _)| busy.insert(*target));
+            sending.extend(idle.map(|(target, numbers)| self.send(served, &outbox, target, numbers)));
+            let mut sent = tokio::select! {
+                biased;
+                sent = sending.next() => sent,
+                // A target that is down must not keep later definitions from the others.
+                _ = changes.changed(), if outbox.cargo == Cargo::Definitions => None,
+            };
+            while let Some((target, reached)) = sent {
+                busy.remove(&target);
+                next.entry(target).and_modify(|next| *next = reached.max(*next)).or_insert(reached);
+                sent = sending.next().now_or_never().flatten();
+            }
+        }
+    }
+
+    /// Sends the first of these parcels. Returns the target, and the number below which it has everything.
+    async fn send(&self, served: &Served, outbox: &Outbound, target: u32, numbers: Vec<u64>) -> (u32, u64) {
+        let shard = self.0.directory.catalogue().shard_of(&bind(&outbox.namespace, target));
+        let new = || Arc::new(Semaphore::new(IN_FLIGHT_MAX));
+        let turns = served.relays.turns.lock().entry(shard).or_insert_with(new).clone();
+        let turn = turns.acquire().await;
+        if buggify("node/send/late") {
+            sleep(10 * RETRY_MIN).await;
+        }
+        let command = read::relay(&served.shard.state().read(), outbox, target, &numbers).unwrap_or_default();
+        let end = command.parcels.last().map_or(0, Parcel::end);
+        let mut answer = self.deliver(command, false).await;
+        drop(turn);
+        if buggify("node/send/lose_answer") {
+            answer = Err("the answer was lost (injected fault)".into());
+        }
+        let (next, blocked) = answer.map_or_else(|why| (0, why), |answer| (answer.next, answer.blocked));
+        let key = (outbox.key.clone(), target);
+        if blocked.is_empty() || numbers.get(1).is_some_and(|second| next >= *second) {
+            served.relays.blocked.lock().remove(&key);
+        } else {
+            let since = {
+                let mut all = served.relays.blocked.lock();
+                let since = all.get(&key).map_or_else(Instant::now, |(since, _)| *since);
+                all.insert(key, (since, blocked));
+                since
+            };
+            sleep(since.elapsed().clamp(RETRY_MIN, RETRY_MAX)).await;
+        }
+        (target, if planted(Bug::OutboxTrimmedEarly) { end } else { next })
+    }
+
+    /// Hands a command to the leader of its target, on this node or another.
+    pub(super) async fn deliver(&self, command: Relay, is_probe: bool) -> Result<RelayResponse, String> {
+        let id = self.0.directory.catalogue().shard_of(&command.namespace);
+        match self.served(id).is_some_and(|served| served.shard.leads()) {
+            true => self.take_relay(command, is_probe).await.map_err(|e| e.describe().message),
+            false => self.0.directory.relay(id, command.encode_to_vec().into(), is_probe).await,
+        }
+    }
+}
+
+/// The parcels that all their targets have, and those that each target lacks.
+fn sort(waiting: &[Waiting], next: &BTreeMap<u32, u64>) -> (Vec<u64>, BTreeMap<u32, Vec<u64>>) {
+    let (mut arrived, mut lacking) = (Vec::new(), BTreeMap::<u32, Vec<u64>>::new());
+    for Waiting { numbers, targets, .. } in waiting {
+        let mut lack =
+            targets.clone().filter(|it| next.get(it).is_none_or(|next| *next < numbers.end)).peekable();
+        if lack.peek().is_none() && arrived.len() < RELAY_PARCELS_MAX {
+            arrived.push(numbers.start);
+        }
+        lack.for_each(|target| lacking.entry(target).or_default().push(numbers.start));
+    }
+    (arrived, lacking)
+}

@@ -1,0 +1,86 @@
+//! Transactions, local keys, requests, fan-in and events.
+
+use quorate_client::{Job, REPLY_PARTITION, REPLY_TO};
+
+use super::*;
+
+#[tokio::test]
+async fn transaction_runs_in_the_partition_of_its_lease() {
+    let (_cluster, client) = start(3).await;
+    create(&client, "plain", 0).await;
+    publish(&client, [1, 2].map(|n| Message::new(n).partition(n))).await;
+    let mut consumer = attach(&client, 8).await;
+    let (a, b) = (next(&mut consumer).await, next(&mut consumer).await);
+    for crossing in [
+        client.transaction().ack(&a).ack(&b),
+        client.transaction().ack(&a).ack_with_result(&b, &1),
+        client.transaction().ack(&a).put("stock", "1"),
+        client.transaction().require_held(&a).require_absent("stock"),
+        client.transaction().ack(&a).cancel_if_delayed("q", "id"),
+        client.transaction().ack(&a).ack_lease("q", "", b.position, b.token),
+        client.local_to(&b).transaction().ack(&a),
+    ] {
+        refused(crossing.commit().await, &Reason::CrossPartition);
+    }
+    client.report_progress(&a, &50).await.unwrap();
+    client.transaction().ack(&a).publish(&client.queue::<u32>("plain"), 7).commit().await.unwrap();
+    client.local_to(&b).transaction().ack(&b).put("mine", "1").commit().await.unwrap();
+    assert_eq!((length(&client, "q").await, length(&client, "plain").await), (0, 1));
+    assert!(client.local_to(&b).kv().get("mine").await.unwrap().is_some());
+    assert!(client.kv().get("mine").await.unwrap().is_none());
+    // Its bound clients have shared one session.
+    assert_eq!(client.local_to(&b).queues().producers().await.unwrap().len(), 1);
+    client.local_to(&b).transaction().put("mine", "2").commit().await.unwrap();
+    assert_eq!(client.local_to(&b).queues().producers().await.unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn reply_reaches_the_requester_in_any_partition() {
+    let (_cluster, client) = start(3).await;
+    let queue = client.queue::<u32>("q");
+    let worker = queue.worker().start(async |job: Job<u32>| job.reply(&job.partition()));
+    for partition in 0..3 {
+        let request = Message::new(1).key(key_in(partition, 3));
+        assert_eq!(queue.request::<u32>(request, PATIENCE).await.unwrap(), partition);
+        assert!(queue.request::<u32>(1, PATIENCE).await.unwrap() < 3);
+    }
+    worker.stop().await.unwrap();
+    let astray = Message::new(1).partition(1).header(REPLY_TO, "reply/1");
+    publish(&client, [astray.clone(), astray.header(REPLY_PARTITION, "2")]).await;
+    let mut consumer = attach(&client, 8).await;
+    for _ in 0..2 {
+        let delivery = next(&mut consumer).await;
+        refused(client.transaction().reply(&delivery, &1).commit().await, &Reason::CrossPartition);
+    }
+}
+
+#[tokio::test]
+async fn fan_in_and_events_work_only_within_a_partition() {
+    let (_cluster, client) = start(3).await;
+    create(&client, "plain", 0).await;
+    create(&client, "then", 3).await;
+    let (key, plain, then) = (key_in(2, 3), client.queue::<u32>("plain"), client.queue::<u32>("then"));
+    publish(&client, (0..2).map(|n| Message::new(n).key(key.clone()))).await;
+    let (mut consumer, local, name) = (attach(&client, 8).await, client.partition(2), format!("order-{key}"));
+    for index in 0..2 {
+        let child = next(&mut consumer).await;
+        for crossing in [
+            client.transaction().fan_in(&name, (index, 2), &plain, 7),
+            local.transaction().fan_in("shared", (index, 2), &plain, 7),
+            local.transaction().wait_for_event(&name, PATIENCE, &plain, 7),
+            local.transaction().wait_for_event(&name, PATIENCE, &then, Message::new(7).key(key_in(1, 3))),
+        ] {
+            refused(crossing.ack(&child).commit().await, &Reason::CrossPartition);
+        }
+        local.transaction().fan_in(&name, (index, 2), &plain, 7).ack(&child).commit().await.unwrap();
+    }
+    assert_eq!(length(&client, "plain").await, 1);
+    refused(
+        client.transaction().wait_for_event("e", PATIENCE, &then, 7).commit().await,
+        &Reason::CrossPartition,
+    );
+    local.transaction().wait_for_event("e", PATIENCE, &then, 7).commit().await.unwrap();
+    local.transaction().signal("e", &"paid").commit().await.unwrap();
+    let stat = local.queues().stat("then", "").await.unwrap();
+    assert_eq!((stat.ready, stat.delayed), (1, 0));
+}

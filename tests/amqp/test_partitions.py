@@ -1,0 +1,189 @@
+"""Unchanged AMQP programs on a natively created queue with four partitions."""
+
+import json
+from contextlib import closing
+from string import ascii_lowercase
+
+import pytest
+from conformance.harness.common import until
+from pika.exceptions import UnroutableError
+
+from harness.broker import running
+from harness.client import Client, bodies, refused, unique, x
+
+LEASE_HEADERS = x(quorate_lease_headers=True)
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    """Data shards change what some other tests see, so these have their own node."""
+    with running(1) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def queue(node):
+    node.cli("queue", "create", name := unique(), "--partitions", "4", "--timeout", "60s")
+    return name
+
+
+@pytest.fixture
+def filled(node, queue):
+    """One message in each partition, so that all have the same position."""
+    for partition, letter in enumerate("abcd"):
+        node.cli("publish", queue, letter, "--partition", str(partition))
+    return queue
+
+
+def ordered(letters):
+    return "".join(sorted(letters))
+
+
+def partition_of(message):
+    return message.properties.headers["x-quorate-partition"]
+
+
+def test_declare_bind_publish_and_consume(client, queue):
+    client.channel.queue_bind(client.queue(queue), exchange := client.exchange("direct"), "k")
+    client.publish("k", ascii_lowercase[:13], exchange)
+    client.publish(queue, ascii_lowercase[13:])
+    with pytest.raises(UnroutableError):
+        client.channel.basic_publish(exchange, "other", "lost", mandatory=True)
+    assert client.ready(queue) == 26
+    inbox = client.wait(client.consume(queue, arguments=LEASE_HEADERS), 26)
+    assert ordered(bodies(inbox)) == ascii_lowercase
+    assert {partition_of(message) for message in inbox} == {0, 1, 2, 3}
+    assert client.channel.queue_declare(queue, durable=True).method.consumer_count == 1
+    client.channel.basic_ack(26, multiple=True)
+    client.channel.close()
+    client.reopen()
+    assert client.ready(queue) == 0
+
+
+def test_get_leases_one_message_at_a_time(client, filled):
+    messages = [client.get(filled) for _ in range(4)]
+    assert [(it.method.message_count, it.method.redelivered) for it in messages] == [
+        (further, False) for further in (3, 2, 1, 0)
+    ]
+    assert (ordered(bodies(messages)), client.get(filled)) == ("abcd", None)
+
+
+def test_equal_positions_are_settled_separately(client, filled):
+    inbox = client.wait(client.consume(filled, arguments=LEASE_HEADERS), 4)
+    assert [message.properties.headers["x-quorate-position"] for message in inbox] == [1] * 4
+    client.channel.basic_nack(2, multiple=True)
+    client.channel.basic_reject(3, requeue=False)
+    assert ordered(bodies(client.wait(inbox, 6)[4:])) == ordered(bodies(inbox[:2]))
+    client.channel.basic_ack(5)
+    client.channel.basic_recover(requeue=True)
+    assert ordered(bodies(client.wait(inbox, 8)[6:])) == ordered(inbox[3].body + inbox[5].body)
+    client.channel.close()
+    client.reopen()
+    assert ordered(client.drain(filled)) == ordered(bodies(inbox[6:]))
+
+
+def test_a_consumer_at_its_prefetch_leaves_the_other_partitions_to_others(client, connect, filled):
+    client.channel.basic_qos(prefetch_count=1)
+    inbox = client.wait(client.consume(filled))
+    other = connect()
+    rest = other.wait(other.consume(filled), 3)
+    assert ordered(bodies(client.wait(inbox) + rest)) == "abcd"
+    other.close()
+    for count in (1, 2, 3):
+        client.channel.basic_ack(count)
+        assert len(client.wait(inbox, count + 1)) == count + 1
+    assert ordered(bodies(inbox)) == "abcd"
+
+
+def test_purge_and_delete_cover_all_partitions(client, connect, filled):
+    assert client.channel.queue_purge(filled).method.message_count == 4
+    assert client.ready(filled) == 0
+    for call in (
+        lambda: client.channel.queue_delete(filled, if_empty=True),
+        lambda: client.consume(filled, exclusive=True),
+    ):
+        with refused(406, "partition"):
+            call()
+        client.reopen()
+    cancelled, reader = [], connect()
+    reader.channel.add_on_cancel_callback(cancelled.append)
+    reader.consume(filled)
+    client.channel.queue_delete(filled)
+    reader.wait(cancelled)
+    assert not client.exists(filled)
+
+
+def test_a_transaction_commits_in_the_partition_of_its_acknowledgement(client, connect, filled):
+    worker, results = connect(tx=True), client.queue()
+    for message in list(worker.wait(worker.consume(filled), 4)):
+        worker.publish(results, message.body)
+        worker.publish("nowhere", message.body)
+        worker.channel.basic_ack(message.tag)
+        worker.channel.tx_commit()
+        assert client.drain(results) == message.body
+    worker.close()
+    assert client.ready(filled) == 0
+
+
+def test_a_transaction_with_acknowledgements_from_two_partitions_fails_whole(client, connect, filled):
+    worker, results = connect(tx=True), client.queue()
+    worker.wait(worker.consume(filled), 4)
+    worker.publish(results, "x")
+    worker.channel.basic_ack(2, multiple=True)
+    with refused(406, "one partition only"):
+        worker.channel.tx_commit()
+    until("the requeues", lambda: client.ready(filled) == 4)
+    assert client.ready(results) == 0
+
+
+@pytest.fixture
+def keyed(node, client):
+    """Declared through AMQP, so that routing keys become message keys, and partitioned afterwards."""
+    name = client.queue(quorate_order="key")
+    node.cli("queue", "update", name, "--partitions", "4", "--remap-keys", "--timeout", "60s")
+    return name
+
+
+def test_routing_keys_choose_partitions_and_keep_their_order(client, keyed):
+    exchange = client.exchange("fanout")
+    client.channel.queue_bind(client.queue(keyed, quorate_order="key"), exchange)
+    for key in "abcdef":
+        client.publish(key, "123", exchange)
+    inbox = client.wait(client.consume(keyed, auto_ack=True, arguments=LEASE_HEADERS), 18)
+    for key in "abcdef":
+        own = [message for message in inbox if message.method.routing_key == key]
+        assert (bodies(own), len(set(map(partition_of, own)))) == ("123", 1)
+    assert len(set(map(partition_of, inbox))) > 1
+
+
+def test_a_policy_that_a_partitioned_queue_refuses_applies_to_others(node, client, queue, keyed, tmp_path):
+    old, new = client.queue(), unique()
+    pattern = "|".join(names := [queue, keyed, old, new])
+    policy = {"name": "short", "pattern": pattern, "definition": {"max-length": 1}}
+    definitions = {"policies": [policy], "queues": [{"name": new, "durable": True}]}
+    (path := tmp_path / "definitions.json").write_text(json.dumps(definitions))
+    done = node.run("amqp", "import", path)
+    assert (done.returncode, f"'{keyed}'" in done.stderr, queue in done.stderr) == (0, True, False)
+    client.queue(queue)
+    client.queue(keyed, quorate_order="key")
+    for name in names:
+        client.publish(name, "ab")
+    assert [client.ready(name) for name in names] == [2, 2, 1, 1]
+
+
+def test_get_and_consume_go_on_while_a_partition_is_down():
+    # Shard 0 has five voters, and survives the loss of two replicas of the other shard.
+    with running(5) as cluster:
+        cli = cluster.nodes[0].cli
+        cli("queue", "create", "q", "--partitions", "2", "--timeout", "60s")
+        cli("cluster", "rebalance", "--pause")
+        for letter in "ab":
+            cli("publish", "q", letter, "--partition", "0")
+        hosts = json.loads(cli("shard", "list", "-o", "json").splitlines()[1])["nodes"]
+        survivor, *lost = (node for node in cluster.nodes if node.name in hosts)
+        for node in lost:
+            node.kill()
+        with closing(Client(survivor.port)) as client:
+            assert client.next("q").body == "a"
+            assert bodies(client.wait(client.consume("q"))) == "b"
+            survivor.kill()

@@ -1,0 +1,251 @@
+//! A bank on one partitioned queue. Transfers between accounts in different partitions keep the sum of all
+//! balances and each account's order, through crashes, a new node and a restore.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use quorate_client::{
+    Client, DeliveryOrder, Error, Job, Message, QueueSettings, SubscriptionSettings, Transaction,
+    partition_of,
+};
+use serde::{Deserialize, Serialize};
+use tokio::runtime::Runtime;
+
+use super::{add, hosts, run, shards, start};
+use crate::harness::{Cluster, runtime, s, until};
+
+const QUEUE: &str = "postings";
+const PARTITIONS: u32 = 4;
+const OPENING_BALANCE: i64 = 1_000;
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Transfer {
+    from: String,
+    to: String,
+    amount: i64,
+    /// Counts the transfers of `from`, starting at 1.
+    number: u64,
+}
+
+/// One half of a transfer. The message's key is the account that it changes.
+#[derive(Serialize, Deserialize)]
+enum Posting {
+    Debit(Transfer),
+    Credit(Transfer),
+}
+
+/// Stored under its name, in the KV store of the partition that has its postings.
+#[derive(Default, Serialize, Deserialize)]
+struct Account {
+    /// Relative to the opening balance. Accounts may be overdrawn.
+    change: i64,
+    last_debit: u64,
+    /// By sender.
+    last_credit: BTreeMap<String, u64>,
+    /// Postings that came twice or out of order.
+    misplaced: u64,
+}
+
+/// The worker's handler. The acknowledgement, the new balance and the credit are one log entry. The cluster
+/// then relays the credit to the other account's partition exactly once.
+async fn post(job: Job<Posting>) -> Result<Transaction, Error> {
+    let local = job.local();
+    let (Posting::Debit(Transfer { from: name, .. }) | Posting::Credit(Transfer { to: name, .. })) =
+        &job.value;
+    let stored = local.kv().get(name).await?;
+    let mut account: Account = stored.as_ref().map(|entry| entry.json()).transpose()?.unwrap_or_default();
+    let mut step = local.transaction().require_unchanged(name, stored.as_ref());
+    match &job.value {
+        Posting::Debit(transfer) => {
+            account.change -= transfer.amount;
+            account.misplaced += u64::from(transfer.number != account.last_debit + 1);
+            account.last_debit = transfer.number;
+            let credit = Message::new(Posting::Credit(transfer.clone())).key(transfer.to.clone());
+            step = step.publish(&local.queue::<Posting>(QUEUE), credit);
+        }
+        Posting::Credit(transfer) => {
+            account.change += transfer.amount;
+            let previous = account.last_credit.insert(transfer.from.clone(), transfer.number);
+            account.misplaced += u64::from(previous >= Some(transfer.number));
+        }
+    }
+    Ok(step.put_json(name, &account))
+}
+
+/// The same transfers in every run, so that the balances can be computed.
+#[derive(Clone, Copy)]
+struct Plan {
+    accounts: u64,
+    transfers: u64,
+}
+
+impl Plan {
+    fn name(self, index: u64) -> String {
+        format!("account-{}", index % self.accounts)
+    }
+
+    fn transfer(self, nth: u64) -> Transfer {
+        let (from, number) = (self.name(nth), nth / self.accounts + 1);
+        let mut others = (nth..).map(|index| self.name(index)).filter(|to| home(to) != home(&from));
+        let to = others.nth(number as usize % 3).expect("an endless range");
+        Transfer { from, to, amount: (nth % 97 + 1).cast_signed(), number }
+    }
+}
+
+fn home(account: &str) -> u32 {
+    partition_of(account.as_bytes(), PARTITIONS)
+}
+
+async fn submit(client: Client, plan: Plan, range: Range<u64>) -> Result<(), Error> {
+    let producer = client.queue::<Posting>(QUEUE).producer().open().await?;
+    let mut receipts = Vec::new();
+    for transfer in range.map(|nth| plan.transfer(nth)) {
+        let key = transfer.from.clone();
+        receipts.push(producer.send(Message::new(Posting::Debit(transfer)).key(key)).await?);
+    }
+    for receipt in receipts {
+        receipt.await?;
+    }
+    producer.close().await
+}
+
+/// The postings that are done, and those that are left.
+fn progress(rt: &Runtime, client: &Client) -> (u64, u64) {
+    let (stat, in_transit) =
+        rt.block_on(client.queues().stat_with_transit(QUEUE, "default")).expect("counts");
+    assert_eq!(stat.parked, 0);
+    (stat.acknowledged, stat.length + in_transit)
+}
+
+/// Partitions are counted at different instants, so one count can miss a credit. Two equal ones cannot.
+fn drain(rt: &Runtime, client: &Client) {
+    let mut before = progress(rt, client);
+    loop {
+        let now = until("progress", s(120), || {
+            std::thread::sleep(s(1) / 4);
+            Some(progress(rt, client)).filter(|now| *now != before || now.1 == 0)
+        });
+        if std::mem::replace(&mut before, now) == now {
+            return;
+        }
+    }
+}
+
+/// Checks the order, the sum and every balance. Returns the number of transfers in the books.
+async fn audit(client: &Client, plan: Plan) -> u64 {
+    let mut books = BTreeMap::new();
+    for partition in 0..PARTITIONS {
+        let (kv, mut after, mut has_more) = (client.partition(partition).kv(), String::new(), true);
+        while has_more {
+            let (entries, more) = kv.list("account-", &after).await.expect("a page");
+            has_more = more;
+            for entry in entries {
+                let account: Account = entry.json().expect("an account");
+                assert_eq!((home(&entry.key), account.misplaced), (partition, 0), "{}", entry.key);
+                after.clone_from(&entry.key);
+                books.insert(entry.key, account);
+            }
+        }
+    }
+    let sum: i64 = books.values().map(|account| OPENING_BALANCE + account.change).sum();
+    assert_eq!(sum, OPENING_BALANCE * plan.accounts.cast_signed(), "the sum of all balances");
+    let mut expected = BTreeMap::<String, i64>::new();
+    let all = (0..plan.transfers).map(|nth| plan.transfer(nth));
+    for Transfer { from, to, amount, .. } in all.filter(|it| it.number <= books[&it.from].last_debit) {
+        *expected.entry(from).or_default() -= amount;
+        *expected.entry(to).or_default() += amount;
+    }
+    for (name, account) in &books {
+        assert_eq!(account.change, expected[name], "the balance of {name}");
+    }
+    books.values().map(|account| account.last_debit).sum()
+}
+
+#[derive(Debug)]
+enum Event {
+    /// A node that leads this shard is killed and started again.
+    Crash(usize),
+    NewNode,
+    Rebalance,
+    Backup,
+}
+
+const EVENTS: [Event; 5] =
+    [Event::Crash(1), Event::NewNode, Event::Rebalance, Event::Backup, Event::Crash(0)];
+
+fn leader_of(cluster: &Cluster, shard: usize) -> usize {
+    until("a leader", s(60), || {
+        let leader = shards(cluster)[shard]["leader"].clone();
+        cluster.nodes().iter().position(|node| leader == node.name)
+    })
+}
+
+fn bank(plan: Plan) {
+    let began = std::time::Instant::now();
+    let log = |what: &str| println!("{:?}: {what}", began.elapsed());
+    let (mut cluster, rt) = (start(0, &[]), runtime());
+    let (client, backup) = (cluster.client(s(120)), cluster.path("bank.backup"));
+    let by_key = SubscriptionSettings { order: DeliveryOrder::Key, ..SubscriptionSettings::default() };
+    rt.block_on(client.queues().create_partitioned(QUEUE, PARTITIONS, 0, by_key, QueueSettings::default()))
+        .expect("a queue");
+    log("the queue is created");
+    let work = |client: &Client| {
+        let _in_runtime = rt.enter();
+        client.queue::<Posting>(QUEUE).worker().concurrency(plan.accounts as usize).start(post)
+    };
+
+    let (worker, share, mut saved) = (work(&client), plan.transfers / EVENTS.len() as u64, 0);
+    for (event, first) in EVENTS.iter().zip((0..).step_by(share as usize)) {
+        let victim = if let Event::Crash(shard) = event { Some(leader_of(&cluster, *shard)) } else { None };
+        let (done, _) = progress(&rt, &client);
+        let submitting = rt.spawn(submit(client.clone(), plan, first..first + share));
+        until("the worker is busy", s(120), || (progress(&rt, &client).0 > done).then_some(()));
+        log(&format!("{event:?} after {done} postings"));
+        victim.inspect(|index| cluster.kill(*index));
+        match event {
+            Event::Crash(_) => {}
+            Event::NewNode => drop(add(&mut cluster, &[])),
+            Event::Rebalance => {
+                let has_moved = |shard| hosts(&cluster, shard).contains(&3).then_some(());
+                until("a shard on the new node", s(120), || (1..PARTITIONS.into()).find_map(has_moved));
+            }
+            Event::Backup => {
+                // An election interrupts it.
+                let line = format!("cluster backup {backup} --timeout 100s");
+                until("a backup", s(120), || (run(&cluster, &line).code == 0).then_some(()));
+                saved = first;
+            }
+        }
+        rt.block_on(submitting).expect("no panic").expect("every transfer is confirmed");
+        victim.inspect(|index| cluster.restart(*index));
+    }
+    log("all are submitted");
+    drain(&rt, &client);
+    rt.block_on(worker.stop()).expect("an orderly end");
+    assert_eq!(rt.block_on(audit(&client, plan)), plan.transfers);
+
+    log("the books are right");
+    cluster.destroy();
+    cluster.forget(3);
+    cluster.set_flags(&["--restore-from", &backup]);
+    (0..3).for_each(|index| cluster.node(index).start());
+    (0..3).for_each(|index| cluster.node(index).wait_ready());
+    let client = cluster.client(s(120));
+    log(&format!("restored, with (done, left) = {:?}", progress(&rt, &client)));
+    let worker = work(&client);
+    drain(&rt, &client);
+    rt.block_on(worker.stop()).expect("an orderly end");
+    let restored = rt.block_on(audit(&client, plan));
+    assert!((saved..=saved + share).contains(&restored), "{restored} of at least {saved} transfers");
+}
+
+#[test]
+fn transfers_between_partitions_keep_their_sum_and_order() {
+    bank(Plan { accounts: 200, transfers: 1_000 });
+}
+
+#[test]
+#[ignore = "full tier: 100,000 transfers"]
+fn many_transfers_between_partitions_keep_their_sum_and_order() {
+    bank(Plan { accounts: 1_000, transfers: 100_000 });
+}

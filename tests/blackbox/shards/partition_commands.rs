@@ -1,0 +1,310 @@
+//! Tests the command line on partitioned queues.
+
+use std::collections::BTreeSet;
+
+use quorate_client::partition_of;
+use serde_json::{Value, json};
+
+use super::{add, pin, run, shards, start};
+use crate::harness::{Cluster, s};
+
+const FIRST_SHARD: &str = "now has a data shard";
+
+fn rows(cluster: &Cluster, line: &str) -> Vec<Value> {
+    run(cluster, &format!("{line} -o json")).ok().lines()
+}
+
+fn row(cluster: &Cluster, line: &str) -> Value {
+    run(cluster, &format!("{line} -o json")).ok().json()
+}
+
+fn column(rows: &[Value], name: &str) -> Vec<u64> {
+    rows.iter().map(|row| row[name].as_u64().unwrap_or_else(|| panic!("no {name} in {row}"))).collect()
+}
+
+fn said(cluster: &Cluster, line: &str) -> String {
+    run(cluster, line).ok().stdout
+}
+
+/// One node with a queue `q` that has two messages in each of three partitions, and a plain queue.
+fn filled() -> Cluster {
+    let cluster = Cluster::start(1, &[]);
+    let created =
+        run(&cluster, "queue create q --partitions 3 --shards 1 --trace 1MiB --keep-status 1h").ok();
+    assert_eq!((&*created.stdout, &*created.stderr), ("created q with 3 partitions\n", ""));
+    run(&cluster, "queue create plain").ok();
+    for (partition, position) in (0..3).flat_map(|partition| [(partition, 1), (partition, 2)]) {
+        let body = format!("m{partition}{position}");
+        let stored = said(&cluster, &format!("publish q {body} --id {body} --partition {partition}"));
+        assert_eq!(stored, format!("stored at position {position} in partition {partition}\n"));
+    }
+    cluster
+}
+
+#[test]
+fn listings_cover_every_partition_and_label_positions() {
+    let cluster = filled();
+    for line in ["peek q", "read q", "read q --follow --count 6"] {
+        let mut partitions = column(&rows(&cluster, line), "partition");
+        partitions.sort_unstable();
+        assert_eq!(partitions, [0, 0, 1, 1, 2, 2], "{line}");
+    }
+    assert_eq!(said(&cluster, "read q --count 3"), "0:1\t\tm01\n0:2\t\tm02\n1:1\t\tm11\n");
+    assert!(run(&cluster, "peek q --count 4").ok().stderr.contains("only the first 4"));
+    assert_eq!(row(&cluster, "peek q --from 2 --partition 1")["body"], "m12");
+    assert_eq!(row(&cluster, "message status q m21")["partition"], 2);
+    assert_eq!(rows(&cluster, "trace q 1 --partition 2")[0]["partition"], 2);
+    assert_eq!(column(&rows(&cluster, "explain q"), "partition"), [0, 1, 2]);
+
+    assert_eq!(said(&cluster, "receive q --partition 1 --count 1"), "1:1\t\tm11\n");
+    let (shown, sub) = (row(&cluster, "queue show q"), row(&cluster, "sub show q default"));
+    for stat in [&row(&cluster, "stat q"), &shown["stat"], &sub["stat"]] {
+        let lengths = column(stat["by_partition"].as_array().expect("a breakdown"), "length");
+        assert_eq!((&stat["length"], lengths), (&json!(5), vec![2, 1, 2]));
+    }
+    assert_eq!(
+        (&shown["partitions"], &row(&cluster, "stat q --partition 1")["length"]),
+        (&json!(3), &json!(1))
+    );
+    let table = said(&cluster, "stat q");
+    assert_eq!(
+        table.lines().last().expect("a total").split_whitespace().take(2).collect::<Vec<_>>(),
+        ["all", "5"]
+    );
+
+    // What `read` prints can be published again, and a plain queue shows no partitions.
+    let file = cluster.file("left", said(&cluster, "read q -o json"));
+    run(&cluster, &format!("publish plain --file {file} --format jsonl")).ok();
+    assert!(rows(&cluster, "peek plain").iter().all(|message| message.get("partition").is_none()));
+    let received = rows(&cluster, "receive q --count 5");
+    assert_eq!(BTreeSet::from_iter(column(&received, "partition")).len(), 3);
+}
+
+#[test]
+fn a_position_needs_a_partition() {
+    let cluster = filled();
+    for line in [
+        "peek q --from 2",
+        "read q --from 2",
+        "read q --to 2",
+        "copy q plain --to 2",
+        "trace q 1",
+        "sub seek q default --to 2",
+        "delayed cancel q 1",
+        "delayed reschedule q 1 --delay 1h",
+        "parked list q --where position=1",
+        "parked discard q --where position=1",
+        "parked move q plain --where position=1",
+        "transact --ack q:1:1",
+        "transact --publish plain=x --require-tail q=2",
+    ] {
+        run(&cluster, line).fails(1, &["PARTITION_REQUIRED", "give --partition, from 0 to 2"]);
+    }
+    run(&cluster, "peek q --partition 3").fails(1, &["no partition 3", "0 to 2"]);
+    run(&cluster, "publish plain x --partition 1").fails(1, &["has no partitions"]);
+    run(&cluster, "stat nothing --partition 1").fails(1, &["UNKNOWN_QUEUE"]);
+    run(&cluster, "kv get a --partition 3").fails(1, &["default (partition 3)"]);
+    for line in ["stat q --namespace default@1", "namespace show default@1"] {
+        run(&cluster, line).fails(2, &["--partition 1"]);
+    }
+    assert_eq!(cluster.stat("q", "length"), 6);
+}
+
+#[test]
+fn changes_reach_every_partition_or_only_the_chosen_one() {
+    let cluster = filled();
+    assert_eq!(row(&cluster, "copy q plain --partition 2 --to 1")["copied"], 1);
+    assert_eq!(said(&cluster, "copy q plain"), "5 messages copied\n");
+    assert_eq!(row(&cluster, "copy q plain")["copied"], 0);
+
+    run(&cluster, "receive q --count 6 --park").ok();
+    assert_eq!(column(&rows(&cluster, "parked list q"), "partition"), [0, 0, 1, 1, 2, 2]);
+    assert_eq!(row(&cluster, "parked discard q --where position=1 --partition 1")["messages"], 1);
+    assert_eq!(
+        row(&cluster, "parked move q plain --where position=2 --partition 2 --body new")["messages"],
+        1
+    );
+    assert_eq!(row(&cluster, "parked redrive q --dry-run")["messages"], 4);
+    assert_eq!(row(&cluster, "parked redrive q")["messages"], 4);
+    run(&cluster, "receive q --count 4 --park").ok();
+    assert_eq!(row(&cluster, "parked move q plain")["messages"], 4);
+
+    let partition = partition_of(b"anna", 3);
+    let stored = row(&cluster, "publish q later --key anna --id late --delay 1h");
+    assert_eq!((&stored["partition"], &stored["first_position"]), (&json!(partition), &json!(3)));
+    run(&cluster, &format!("delayed reschedule q 3 --delay 2h --partition {partition}")).ok();
+    run(&cluster, "delayed reschedule q --id late --delay 3h").ok();
+    run(&cluster, "delayed cancel q --id late").ok();
+
+    let file = cluster.file("lines", (0..30).map(|n| format!("{{\"n\":{n}}}\n")).collect::<String>());
+    let publish = format!("publish q --file {file} --key-field /n");
+    assert_eq!(said(&cluster, &publish), "30 messages stored\n");
+    assert_eq!(column(&rows(&cluster, "sub seek q default --to latest"), "partition"), [0, 1, 2]);
+    assert_eq!(cluster.stat("q", "length"), 0);
+    run(&cluster, &publish).ok();
+    run(&cluster, "queue purge q").ok();
+    assert_eq!(cluster.stat("q", "length"), 0);
+
+    let responder =
+        cluster.command(&["receive", "q", "--count", "1", "--reply", "yes", "--wait", "60s"]).start();
+    let key = (0..).map(|n| format!("k{n}")).find(|key| partition_of(key.as_bytes(), 3) == 2).expect("a key");
+    assert_eq!(said(&cluster, &format!("request q hello --key {key}")), "\"yes\"\n");
+    responder.wait().ok();
+}
+
+#[test]
+fn each_partition_has_its_own_keys() {
+    let cluster = filled();
+    let holder =
+        cluster.command(&["receive", "q", "--partition", "2", "--no-ack", "--follow", "-o", "json"]).start();
+    let held = crate::harness::until("a delivery", s(60), || {
+        serde_json::from_str::<Value>(holder.said().lines().next()?).ok()
+    });
+    assert_eq!(column(&rows(&cluster, "consumers q"), "partition"), [2]);
+    let ack = format!("transact --ack q/default@2:{}:{}", held["position"], held["token"]);
+    run(&cluster, &format!("{ack} --partition 1")).fails(2, &["one partition"]);
+    let committed = said(&cluster, &format!("{ack} --put a=two --publish plain=x"));
+    assert!(committed.starts_with("committed in partition 2; 1 stored in other partitions"), "{committed}");
+    holder.kill();
+
+    assert!(run(&cluster, "kv put a zero").ok().stderr.contains("keys of partition 0"));
+    let local = run(&cluster, "kv get a --partition 2").ok();
+    assert_eq!((&*local.stdout, &*local.stderr), ("two\n", ""));
+    assert_eq!(column(&rows(&cluster, "kv list a"), "partition"), [0, 2]);
+    assert_eq!(row(&cluster, "kv delete a --prefix --partition 2")["deleted"], 1);
+    assert_eq!(row(&cluster, "kv list a")["value"], "zero");
+    run(&cluster, "kv put a one --partition 1").ok();
+    assert_eq!(row(&cluster, "kv delete a --prefix")["deleted"], 2);
+}
+
+#[test]
+fn raising_the_count_needs_consent_and_refusals_change_nothing() {
+    let cluster = filled();
+    run(&cluster, "queue update q --partitions 4 --ttl 1h")
+        .fails(2, &["order", "Ids", "KV keys", "--remap-keys"]);
+    run(&cluster, "queue update q --partitions 2 --remap-keys --ttl 1h").fails(1, &["cannot be lowered"]);
+    assert_eq!(row(&cluster, "queue show q")["ttl_ms"], 0);
+    run(&cluster, "queue create q --partitions 2 --trace 1MiB").fails(1, &["partitions=3 (you asked for 2)"]);
+    let again = "queue create q --trace 1MiB";
+    assert!(said(&cluster, again).contains("exists with 3 partitions"));
+    run(&cluster, &format!("{again} --partitions 1")).fails(1, &["3 partitions"]);
+    run(&cluster, "queue create r --partitions 2 --rate 5").fails(2, &["--rate"]);
+    run(&cluster, "queue create r --partitions 2 --auto-delete").fails(2, &["--auto-delete"]);
+    run(&cluster, "queue create r --partitions 2 --order total").fails(1, &["INVALID"]);
+    run(&cluster, "sub create q slow --max-concurrency 1").fails(2, &["--max-concurrency"]);
+    assert_eq!((rows(&cluster, "queue list").len(), rows(&cluster, "sub list q").len()), (2, 1));
+
+    assert!(
+        run(&cluster, "queue update q --partitions 4 --shards 1 --remap-keys")
+            .ok()
+            .stderr
+            .contains("KV keys")
+    );
+    assert_eq!(run(&cluster, "queue update q --partitions 4").ok().stderr, "");
+    assert_eq!(row(&cluster, "namespace show default")["partition_shards"], json!([0, 0, 0, 0]));
+    assert_eq!((&row(&cluster, "queue show q")["partitions"], cluster.stat("q", "length")), (&json!(4), 6));
+    run(&cluster, "namespace update default --partitions 3").fails(1, &["cannot be lowered"]);
+}
+
+#[test]
+fn pending_copies_are_counted_in_each_partition() {
+    let cluster = filled();
+    run(&cluster, "queue create dead --partitions 3 --max-length 1").ok();
+    run(&cluster, "queue update q --forward parked=dead").ok();
+    for partition in [0, 2] {
+        run(&cluster, &format!("publish dead full --partition {partition}")).ok();
+        run(&cluster, &format!("receive q --count 1 --park --partition {partition}")).ok();
+    }
+    let warned = run(&cluster, "queue show q").ok().stderr;
+    assert!(warned.contains("each of partitions 0, 2: ") && warned.contains("pending copies"), "{warned}");
+}
+
+#[test]
+fn a_namespace_administrator_is_told_who_can_add_partitions() {
+    let cluster = filled();
+    let (root, team) = (cluster.path("root"), cluster.path("team"));
+    run(&cluster, &format!("user create root --admin --token t --to {root}")).ok();
+    run(&cluster, &format!("user create team --token t --to {team} --token-file {root}")).ok();
+    run(&cluster, &format!("grant add team manage * --token-file {root}")).ok();
+    run(&cluster, &format!("queue create fits --partitions 3 --token-file {team}")).ok();
+    run(&cluster, &format!("queue create big --partitions 4 --token-file {team}"))
+        .fails(1, &["PERMISSION_DENIED", "can add partitions"]);
+}
+
+#[test]
+fn export_and_import_keep_partitions_and_shards() {
+    let (old, new) = (Cluster::start(1, &[]), Cluster::start(1, &[]));
+    assert!(run(&old, "queue create q --partitions 4 --shards 2").ok().stderr.contains(FIRST_SHARD));
+    assert_eq!(run(&old, "namespace create shop --partitions 3 --shards 2").ok().stderr, "");
+    assert_eq!(run(&old, "queue create q --partitions 2 --label a=b --namespace shop").ok().stderr, "");
+    run(&old, "sub create q audit --namespace shop").ok();
+    assert_eq!(shards(&old)[2]["partitions"], json!({ "shop": [0, 2] }));
+    let listed = said(&old, "shard list");
+    assert!(listed.contains("shop (partitions 0, 2)") && !listed.contains('@'), "{listed}");
+
+    let exported = said(&old, "export");
+    let import = format!("import {}", new.file("definitions", &exported));
+    assert!(run(&new, &import).ok().stderr.contains(FIRST_SHARD));
+    assert_eq!((said(&new, "export"), &*said(&new, &import)), (exported, "0 changes made\n"));
+    let placed = |name| row(&new, &format!("namespace show {name}"))["partition_shards"].clone();
+    assert_eq!((placed("default"), placed("shop")), (json!([0, 1, 0, 1]), json!([2, 3, 2])));
+    let shown = row(&new, "queue show q --namespace shop");
+    assert_eq!((&shown["partitions"], &shown["options"]["labels"]), (&json!(2), &json!({ "a": "b" })));
+
+    let more = new.file("more", "namespaces: {default: {queues: {q: {partitions: 5}}}}");
+    run(&new, &format!("import {more}")).fails(1, &["from 4 to 5", "queue update"]);
+}
+
+#[test]
+fn an_unavailable_partition_is_reported_and_not_counted_as_empty() {
+    let mut cluster = start(0, &[]);
+    (0..3).for_each(|_| drop(add(&mut cluster, &[])));
+    run(&cluster, "queue create q --partitions 2 --timeout 60s").ok();
+    run(&cluster, "publish q x --partition 0").ok();
+    pin(&cluster, 1, [3, 4, 5]);
+    (3..6).for_each(|index| cluster.kill(index));
+    for verb in ["stat q", "peek q", "consumers q"] {
+        let failed = run(&cluster, &format!("{verb} --timeout 2s"));
+        assert!(failed.code != 0 && failed.stderr.contains("partition 1: "), "{verb}: {}", failed.stderr);
+    }
+    assert_eq!(row(&cluster, "stat q --partition 0 --timeout 2s")["length"], 1);
+    for verb in ["queue list", "queue show q"] {
+        let queue = row(&cluster, &format!("{verb} --timeout 2s"));
+        assert_eq!((queue.get("stat"), &queue["unavailable_partitions"]), (None, &json!([1])), "{verb}");
+    }
+    let shown = said(&cluster, "queue show q --timeout 2s");
+    assert!(shown.contains("unavailable: partition 1 of 2") && !shown.contains(" all "), "{shown}");
+    let received = run(&cluster, "receive q --wait 2s --timeout 4s").ok();
+    assert!(received.stderr.contains("no answer from partition 1"), "{}", received.stderr);
+    assert!(said(&cluster, "explain q --timeout 2s").contains("partition 1: unavailable"));
+}
+
+#[test]
+fn benchmarks_verify_partitioned_queues_and_clean_up() {
+    let cluster = Cluster::start(1, &[]);
+    let shape = "--partitions 3 --shards 1 --producers 2 --consumers 2 --size 32 --seconds 1 --warmup 0";
+    for work in [
+        "publish",
+        "pipeline",
+        "pipeline --keys 50",
+        "receive --messages 500 --keys 50",
+        "transact",
+        "transact --keys 50 --kv-keys 64",
+    ] {
+        let report = row(&cluster, &format!("bench {work} {shape}"));
+        assert_eq!((&report["verified"], &report["errors"]), (&json!(true), &json!(0)), "{work}");
+    }
+    assert_eq!(row(&cluster, "namespace show default")["partition_shards"], json!([0, 0, 0]));
+    assert!(rows(&cluster, "queue list").is_empty() && rows(&cluster, "kv list").is_empty());
+}
+
+#[test]
+fn inspect_reads_one_partition_at_a_time() {
+    let mut cluster = filled();
+    cluster.node(0).stop();
+    let inspect = format!("inspect {}", cluster.nodes()[0].data_dir.display());
+    let subscriptions = row(&cluster, &inspect)["subscriptions"].as_array().expect("a list").clone();
+    assert_eq!(column(&subscriptions[1..], "partition"), [0, 1, 2]);
+    run(&cluster, &format!("{inspect} --queue q")).fails(1, &["give --partition, from 0 to 2"]);
+    assert_eq!(rows(&cluster, &format!("{inspect} --queue q --partition 1"))[0]["body"], "m11");
+}
