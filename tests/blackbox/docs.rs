@@ -115,8 +115,8 @@ fn partition_examples_create_and_raise_a_queue() {
         let args: Vec<&str> = line.split(' ').skip(1).chain(["--timeout", "2m"]).collect();
         cluster.command(&args).timeout(crate::harness::s(130)).run().ok();
     }
-    let shown = cluster.quorate(&["queue", "show", "orders", "--json"]).ok();
-    assert!(shown.stdout.replace(' ', "").contains(r#""partitions":18"#), "{}", shown.stdout);
+    let shown = cluster.json(&["queue", "show", "orders"]);
+    assert_eq!(shown["partitions"], 18, "{shown}");
 }
 
 /// A number as the page writes it.

@@ -262,7 +262,7 @@ mod tests {
         let short = Shortage { nodes: vec![Short { name: name(), report: Report::default() }], voters: 3 };
         let room = FreeSpace { free_bytes: 1, reserve_bytes: 2, bound: Bound::Volume, waiting: false };
         let denied = Denied { user: name(), permission: "peek", resource: "queue", name: name() };
-        let others: [&dyn Describe; 26] = [
+        let others: [&dyn Describe; 27] = [
             &AdmitError::Unauthenticated(Unauthenticated::Missing),
             &AdmitError::Unauthenticated(Unauthenticated::Wrong),
             &denied,
@@ -272,6 +272,7 @@ mod tests {
             &Unavailable::ShuttingDown,
             &Unavailable::WrongShard(1),
             &Unavailable::ClientTooOld(1),
+            &Unavailable::Partitioned("orders".into()),
             &crate::service::error::CommandError::InTransit("partition 1 has not taken it yet".into()),
             &Unavailable::UnknownShard(1),
             &Unavailable::ShardDown(1),

@@ -33,7 +33,8 @@ pub fn apply_all(mut each: impl FnMut(&str, &'static str, u64)) {
     run(&mut cluster, "raise", 0, raise("jobs", PARTITIONS_MAX).into());
     (1..20).for_each(|limit| run(&mut cluster, "change", 0, set_limit("jobs", 1_000_000 + limit)));
     let definitions = cluster.relay_of((0, 1), Cargo::Definitions);
-    (0..2).for_each(|_| run(&mut cluster, "adopt", 1, definitions.clone().into()));
+    // An entry takes only some of them, and messages wait for all.
+    definitions.parcels.iter().for_each(|_| run(&mut cluster, "adopt", 1, definitions.clone().into()));
 
     let spread = |first: usize| {
         let all = (first..first + PUBLISH_MESSAGES_MAX).map(|n| message(n, n as u32 % PARTITIONS_MAX));

@@ -20,6 +20,8 @@ pub enum Refused {
     Unroutable,
     Full,
     Invalid,
+    /// The target lacks a definition that the source has.
+    Behind,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -37,6 +39,8 @@ pub struct Settings {
 pub struct Queue {
     /// Tells it from earlier and later queues of its name.
     life: u64,
+    /// Grows with each change of its settings.
+    pub defined: u64,
     pub settings: Settings,
     pub messages: Vec<Message>,
     turn: u32,
@@ -58,7 +62,7 @@ pub struct Item {
 enum Content {
     Message(Message),
     /// Without settings, the queue was deleted.
-    Definition(String, Option<Settings>),
+    Definition(String, u64, Option<Settings>),
 }
 
 /// Names an outbox. Definitions have the target 0, and messages by subject have no queue.
@@ -101,15 +105,18 @@ impl Model {
         let before = self.queues.get(&(0, name.into())).map(|queue| (queue.life, queue.settings));
         self.serial += 1;
         let life = before.map_or(self.serial, |(life, _)| life);
-        self.adopt(0, name, life, settings);
-        let before = before.map(|(_, settings)| settings);
-        if settings != before && settings.or(before).is_some_and(|settings| settings.partitions > 0) {
+        let (before, defined) = (before.map(|(_, settings)| settings), self.serial);
+        if settings == before {
+            return;
+        }
+        self.adopt(0, name, (life, defined), settings);
+        if settings.or(before).is_some_and(|settings| settings.partitions > 0) {
             let way = Way { source: 0, target: 0, cargo: Cargo::Definitions, queue: String::new() };
-            self.send(way, life, vec![Content::Definition(name.into(), settings)]);
+            self.send(way, life, vec![Content::Definition(name.into(), defined, settings)]);
         }
     }
 
-    fn adopt(&mut self, at: u32, name: &str, life: u64, settings: Option<Settings>) {
+    fn adopt(&mut self, at: u32, name: &str, (life, defined): (u64, u64), settings: Option<Settings>) {
         let Some(settings) = settings.filter(|settings| at < settings.partitions.max(1)) else {
             self.queues.remove(&(at, name.into()));
             self.outboxes.retain(|way, _| (way.source, way.cargo, &*way.queue) != (at, Cargo::Placed, name));
@@ -119,7 +126,7 @@ impl Model {
         if queue.settings.partitions != settings.partitions {
             queue.turn = 0;
         }
-        (queue.life, queue.settings) = (life, settings);
+        (queue.life, queue.defined, queue.settings) = (life, defined, settings);
     }
 
     fn send(&mut self, way: Way, life: u64, contents: Vec<Content>) {
@@ -214,11 +221,21 @@ impl Model {
     }
 
     /// A partition takes parcels in order, each item once, up to the first that it cannot take.
-    pub fn deliver(&mut self, way: &Way, at: u32, parcels: &[Vec<Item>]) -> Result<(), Refused> {
+    pub fn deliver(
+        &mut self,
+        way: &Way,
+        at: u32,
+        defined: u64,
+        parcels: &[Vec<Item>],
+    ) -> Result<(), Refused> {
         for parcel in parcels {
             let last = *self.taken(way, at)?;
             if way.cargo == Cargo::Placed && self.queues[&(at, way.queue.clone())].life != parcel[0].life {
                 return Err(Refused::UnknownQueue);
+            }
+            if way.cargo == Cargo::Placed && at > 0 && self.queues[&(at, way.queue.clone())].defined < defined
+            {
+                return Err(Refused::Behind);
             }
             let new: Vec<Item> = parcel.iter().filter(|item| item.serial > last).cloned().collect();
             if !new.is_empty() && self.atomically(|model| model.take(way, at, &new)).is_err() {
@@ -241,7 +258,9 @@ impl Model {
         for Item { serial, life, content } in items {
             *self.taken(way, at)? = *serial;
             match content {
-                Content::Definition(name, settings) => self.adopt(at, name, *life, *settings),
+                Content::Definition(name, defined, settings) => {
+                    self.adopt(at, name, (*life, *defined), *settings)
+                }
                 Content::Message(message) => batch.push(message.clone()),
             }
         }

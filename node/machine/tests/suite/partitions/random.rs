@@ -120,6 +120,8 @@ struct Flight {
     outbox: Outbound,
     target: u32,
     relay: Relay,
+    /// The definition that the source had when it sent the relay.
+    defined: u64,
     parcels: Vec<Vec<Item>>,
 }
 
@@ -144,6 +146,7 @@ fn refused(refusal: Refusal) -> Refused {
         Refusal::Unroutable(_) => Refused::Unroutable,
         Refusal::QueueFull { .. } => Refused::Full,
         Refusal::Invalid { field: "partition", .. } => Refused::Invalid,
+        Refusal::Invalid { field: "queue", .. } => Refused::Behind,
         other => panic!("the model does not know {other:?}"),
     }
 }
@@ -329,6 +332,7 @@ impl Run {
         let mut all = Vec::new();
         for outbox in (0..PARTITIONS).flat_map(|at| self.cluster.outboxes(at)) {
             let (waiting, modelled) = (self.cluster.waiting(&outbox), self.model.outboxes.get(&way(&outbox)));
+            let queue = self.model.queues.get(&(outbox.source, outbox.queue.clone()));
             for target in 0..PARTITIONS {
                 let both = waiting.iter().zip(modelled.into_iter().flatten());
                 let some = both.filter(|(one, _)| self.lacks(&outbox, target, one)).take(most);
@@ -340,6 +344,7 @@ impl Run {
                         outbox: outbox.clone(),
                         target,
                         relay: relay.expect("memory works"),
+                        defined: queue.map_or(0, |queue| queue.defined),
                         parcels,
                     });
                 }
@@ -348,11 +353,11 @@ impl Run {
         all
     }
 
-    fn arrive(&mut self, Flight { outbox, target, relay, parcels }: &Flight, is_answered: bool) {
+    fn arrive(&mut self, Flight { outbox, target, relay, defined, parcels }: &Flight, is_answered: bool) {
         let (next, blocked) = self.cluster.deliver(*target, relay);
         assert_eq!(
             blocked.map(refused),
-            self.model.deliver(&way(outbox), *target, parcels).err(),
+            self.model.deliver(&way(outbox), *target, *defined, parcels).err(),
             "{relay:?}"
         );
         if is_answered {
