@@ -45,7 +45,8 @@ pub(super) fn from(stage: &mut Stage, backup: &Kept) -> Outcome {
     stage.wait(ms(100))?;
     stage.books.published.set(backup.published);
     stage.books.settled.set(backup.settled);
-    stage.kept_down.clear();
+    // Data nodes start last, because the first nodes to join get the votes.
+    stage.kept_down.retain(|node| !NODES.contains(node));
     // The first node restores, and gets further each time.
     for ops in [20, 40, 60, 80] {
         stage.world.start(0);
@@ -53,6 +54,7 @@ pub(super) fn from(stage: &mut Stage, backup: &Kept) -> Outcome {
         stage.until("the power fails", |stage| !stage.world.nodes[0].is_up())?;
     }
     stage.heal()?;
+    stage.kept_down.clear();
     stage.world.nodes.iter().for_each(|node| drop(node.backup.take()));
     Ok(())
 }
