@@ -199,10 +199,12 @@ impl<'a> Round<'a> {
         zones.values().map(|count| count.saturating_sub(minority)).sum()
     }
 
-    /// Whether a shard may be moved for the sake of balance. A restart therefore moves nothing.
+    /// Whether a shard may be moved for the sake of balance. A restart therefore moves nothing, and a shard
+    /// gets its missing replicas first.
     fn is_steady(&self, entry: &ShardEntry) -> bool {
         let is_well = |name: &String| self.view.node(name).is_up && self.staying.contains_key(name);
-        !entry.is_moving() && entry.nodes.iter().all(is_well)
+        let is_whole = entry.nodes.len() >= self.view.replicas.min(self.staying.len());
+        is_whole && !entry.is_moving() && entry.nodes.iter().all(is_well)
     }
 
     fn load(&self, name: &str) -> usize {

@@ -182,3 +182,18 @@ proptest! {
         prop_assert!(zones > 0 || cluster.spread(Cluster::replicas_of) <= 1);
     }
 }
+
+#[test]
+fn shard_that_lacks_replicas_grows_before_it_is_balanced() {
+    for (nodes, shards) in (2..7).flat_map(|nodes| (2..9).map(move |shards| (nodes, shards))) {
+        // As after a restore: one node has the only replica of each shard.
+        let mut cluster = Cluster::new(1, 0, 3, shards);
+        cluster.add_nodes(nodes, 0);
+        let mut sizes = vec![1; shards as usize + 1];
+        for step in cluster.settle() {
+            let size = &mut sizes[step.shard as usize];
+            assert!(step.from.is_empty() || *size == 3, "{step:?} with {size} replicas");
+            *size += usize::from(step.from.is_empty());
+        }
+    }
+}
