@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_machine::catalogue::Catalogue;
+use quorate_machine::command::ShardEntry;
 use quorate_machine::read;
 use quorate_node::shards::Shard;
 
@@ -62,7 +63,10 @@ impl Invariants {
             self.look_at_node(id, node, now).map_err(|why| format!("{} at {now:?}: {why}", node.name()))?;
         }
         for (_, group, id) in self.deleted.extract_if(.., |(at, ..)| now >= *at + JUDGED_AFTER) {
-            if self.groups[&group].members.1.contains(&id) {
+            // A shard that fails to form is abandoned with its members. It never had data.
+            let mut entries = self.catalogues.values().filter_map(|it| it.layout.shard(group.0));
+            let may_have_data = group.0 == 0 || entries.any(ShardEntry::has_served);
+            if may_have_data && self.groups[&group].members.1.contains(&id) {
                 return Err(format!(
                     "member {id} of shard {} deleted its replica, but is still a member",
                     group.0
