@@ -134,11 +134,11 @@ class Cluster:
             terms[replica["shard"]] = max(terms.get(replica["shard"], 0), replica["term"] or 0)
         return terms
 
-    def sent_bytes(self) -> list[int]:
-        """What the bridge has received from each node."""
+    def link_bytes(self) -> list[tuple[int, int]]:
+        """What the bridge has received from each node, and sent to it."""
         lines = (line.split(":") for line in Path("/proc/net/dev").read_text().splitlines()[2:])
-        received = {link.strip(): int(counters.split()[0]) for link, counters in lines}
-        return [received[f"to-{name}"] for name in self.servers]
+        links = {link.strip(): counters.split() for link, counters in lines}
+        return [(int(links[f"to-{name}"][0]), int(links[f"to-{name}"][8])) for name in self.servers]
 
     def stored_bytes(self) -> list[int]:
         """Allocated space, once the nodes have deleted the replicas that left them."""
@@ -258,10 +258,12 @@ def run_load(options: argparse.Namespace, size: int) -> Run:
         loads = [cluster.start(f"{command} {timing}") for command in commands]
         try:
             time.sleep(WARM_UP)
-            start, first = time.monotonic(), cluster.sent_bytes()
+            start, first = time.monotonic(), cluster.link_bytes()
             time.sleep(options.seconds)
             capacity = (time.monotonic() - start) * options.mbit * 1e6 / 8
-            used = [round(100 * (b - a) / capacity) for a, b in zip(first, cluster.sent_bytes(), strict=True)]
+            # The busier direction: transactions bring a node more bytes than it delivers.
+            pairs = zip(first, cluster.link_bytes(), strict=True)
+            used = [round(100 * max(b[0] - a[0], b[1] - a[1]) / capacity) for a, b in pairs]
             reports = [json.loads(output_of(load).splitlines()[-1]) for load in loads]
         finally:
             for load in loads:
@@ -314,7 +316,7 @@ def rate(options: argparse.Namespace) -> None:
             ]
         )
     unit = {"rate": "messages/s", "queue": "messages/s in one queue", "transact": "transactions/s"}
-    columns = ["nodes", unit[options.measurement], "ratio", "of linear", "outbound link use, %", "valid runs"]
+    columns = ["nodes", unit[options.measurement], "ratio", "of linear", "link use, %", "valid runs"]
     print_table(columns, rows)
 
 
