@@ -168,7 +168,9 @@ impl Workload {
             // The counts are from different instants, so a message may be missed once.
             let before = own.totals_if_idle(&client).await?;
             definitions::have_converged(&own, &client).await?;
-            (before == own.totals_if_idle(&client).await?).then_some(()).ok_or(Error::Closed("work goes on"))
+            let after = own.totals_if_idle(&client).await?;
+            let goes_on = || Error::Protocol(format!("work goes on: {before:?}, then {after:?}"));
+            (before == after).then_some(()).ok_or_else(goes_on)
         })?;
         stage
             .until("all outboxes are empty", |stage| outboxes(stage).is_empty())
@@ -185,8 +187,10 @@ impl Workload {
     /// How many messages each queue has had. Fails while any is unfinished or in transit.
     async fn totals_if_idle(&self, client: &Client) -> Result<Vec<u64>, Error> {
         let mut totals = Vec::new();
-        for queue in client.partition(0).queues().list().await?.into_iter().map(|queue| queue.name) {
-            if queue == definitions::DELETED {
+        for details in client.partition(0).queues().list_details().await? {
+            let queue = details.queue.name;
+            // The order workload shares the namespace, and goes on.
+            if queue == definitions::DELETED || (details.partitions == 0 && queue != events::REJECTS) {
                 continue;
             }
             let (stat, in_transit) = client.queues().stat_with_transit(&queue, "default").await?;
