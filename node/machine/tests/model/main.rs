@@ -154,6 +154,8 @@ struct Machine {
     replica: MemoryStore,
     /// What an entry may do before it leaves the rest.
     rows_max: u64,
+    /// Whether entries leave work to later ones: the budget is small, or an entry has used all of it.
+    is_cut: bool,
     /// An older format version, and the number of entries that still have it.
     upgrade: (u32, usize),
 }
@@ -178,7 +180,8 @@ impl Machine {
     }
 
     fn with(rows_max: u64, upgrade: (u32, usize)) -> Self {
-        Self { store: MemoryStore::new(), replica: MemoryStore::new(), rows_max, upgrade }
+        let is_cut = rows_max < ENTRY_ROWS;
+        Self { store: MemoryStore::new(), replica: MemoryStore::new(), rows_max, is_cut, upgrade }
     }
 
     fn version(&self) -> u32 {
@@ -188,7 +191,7 @@ impl Machine {
     /// Whether the model is told how far the machine got: it does all there is to do, unless there is little
     /// room. A tick is told of in any case, and so is a publish, which may share a chunk.
     fn is_asked(&self, op: &Op) -> bool {
-        matches!(op, Op::Tick(_) | Op::Publish(_) | Op::Transact(_)) || self.rows_max < ENTRY_ROWS
+        matches!(op, Op::Tick(_) | Op::Publish(_) | Op::Transact(_)) || self.is_cut
     }
 
     /// What the last command of an entry that has come so far gets done of what is due, and the state after
@@ -220,7 +223,7 @@ impl Machine {
         let applied = apply_within(&mut store, &encoded(self.version(), clock_ms, verbs), self.rows_max);
         let applied = applied.map_err(|error| format!("the machine failed: {error}"))?;
         // A storm of dead letters can use up even the whole budget.
-        let is_cut = self.rows_max < ENTRY_ROWS || applied.rows >= ENTRY_ROWS;
+        let is_cut = self.is_cut || applied.rows >= ENTRY_ROWS;
         Ok(is_cut.then(|| applied.steps.into_iter().skip_while(|step| !is_of_end(step)).collect()))
     }
 
@@ -235,7 +238,8 @@ impl Machine {
         let applied = apply_within(&mut self.store, bytes, self.rows_max)
             .map_err(|error| format!("the machine failed: {error}"))?;
         compare::answers(&applied, expected, naive)?;
-        if self.rows_max < ENTRY_ROWS {
+        self.is_cut |= applied.rows >= ENTRY_ROWS;
+        if self.is_cut {
             compare::note_sweeps(&self.store, naive)?;
         }
         compare::deadline(&applied, naive)?;
@@ -297,7 +301,7 @@ fn run(entries: Vec<Entry>, mut machine: Option<Machine>, tally: &mut Tally) -> 
                 let (steps, store) = machine.steps(clock_ms, &verbs).map_err(failed)?;
                 told.extend(steps.iter().copied());
                 naive.told = Some(steps);
-                after = Some(store).filter(|_| machine.rows_max < ENTRY_ROWS);
+                after = Some(store).filter(|_| machine.is_cut);
             }
             let before = tally::Before::of(&naive);
             expected.push(naive.carry_out(&op));
@@ -335,7 +339,7 @@ fn run(entries: Vec<Entry>, mut machine: Option<Machine>, tally: &mut Tally) -> 
 }
 
 proptest! {
-    #![proptest_config(Config { cases: cases(), max_shrink_iters: 20_000, failure_persistence: None, ..Config::default() })]
+    #![proptest_config(Config { cases: cases(), max_shrink_iters: 20_000, max_shrink_time: 60_000, failure_persistence: None, ..Config::default() })]
     #[test]
     fn state_machine_matches_the_model(entries in entries(), upgrade in upgrade()) {
         run(entries, Some(Machine::with(ENTRY_ROWS, upgrade)), &mut Tally::new())?;
