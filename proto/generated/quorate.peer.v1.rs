@@ -147,6 +147,12 @@ pub struct RelayResponse {
     /// For a probe by subject: the queues that it is routed to.
     #[prost(string, repeated, tag = "3")]
     pub queues: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// For a probe through exchanges: the encoded queues that its messages reach.
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    pub routes: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// For each of those messages, the delay that its exchange gives it; 0: none.
+    #[prost(uint64, repeated, tag = "5")]
+    pub delays_ms: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupPart {

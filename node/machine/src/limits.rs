@@ -128,6 +128,8 @@ pub const TRANSIT_BYTES_MAX: u64 = 64 << 20;
 pub const DEFINITIONS_IN_TRANSIT_MAX: u64 = 1024;
 /// An entry that has made more parcels postpones the commands that would add some.
 pub const ENTRY_PARCELS_MAX: u64 = 2048;
+/// Queues that a transaction reaches through exchanges, in a partition after the first.
+pub const PARTITION_FAN_OUT_MAX: u64 = 1000;
 /// Parcels that one command relays or trims.
 pub const RELAY_PARCELS_MAX: usize = 256;
 /// Bytes that one command relays, unless its first parcel is larger.

@@ -188,6 +188,7 @@ impl Transaction {
             tolerance,
             reports,
             routes: Vec::new(),
+            exchange_routes: Vec::new(),
         })
     }
 }
@@ -214,17 +215,17 @@ impl Service {
     ) -> Result<Transacted, CommandError> {
         transaction.counts().check()?;
         self.let_publish(context, transaction.counts().messages as u64).await?;
-        let routes = match context.namespace().contains('@') {
-            true => Box::pin(self.probe(context, &transaction)).await?,
-            false => Vec::new(),
-        };
-        let cost = transaction.cost();
-        let room = context.served()?.admission.room(context.owner(), cost).await?;
         let mut is_routed = false;
         for (queue, messages) in &mut transaction.publish {
             is_routed |= queue == quorate_terms::routing::EXCHANGES;
             context.principal().remove_false_user_ids(context.namespace(), messages);
         }
+        let (routes, exchange_routes) = match context.namespace().contains('@') {
+            true => Box::pin(self.probe(context, &mut transaction)).await?,
+            false => Default::default(),
+        };
+        let cost = transaction.cost();
+        let room = context.served()?.admission.room(context.owner(), cost).await?;
         let shard = self.shard(context)?;
         let keeps_report = |(queue, sub, range): &(String, String, Range)| {
             let options = || read::sub_options(&shard.state().read(), context.namespace(), queue, sub);
@@ -244,7 +245,7 @@ impl Service {
         let settled: Vec<Traced> = settled.collect();
         let reasons = self.reasons(shard, transaction.settle.iter().map(|(_, _, range)| range));
         let command = transaction.into_command(shard, context.namespace().into(), reasons)?;
-        let command = check(context, Transact { routes, ..command }.into())?;
+        let command = check(context, Transact { routes, exchange_routes, ..command }.into())?;
         let again = is_routed.then(|| command.clone());
         let done = match (self.propose_with::<Transact>(context, command, room).await, again) {
             (Err(CommandError::Refused(Refusal::Postponed)), Some(command)) => {

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 use quorate_client::{
-    Client, Consumer, Delivery, DeliveryOrder, Error, Forward, Job, Json, Message, NewQueue, Outcome,
-    QueueOptions, QueueSettings, Quotas, Reason, Retain, Start, SubscriptionOptions, SubscriptionSettings,
-    partition_of,
+    Binding, Client, Consumer, Delivery, DeliveryOrder, Error, Forward, Job, Json, Message, NewQueue,
+    Outcome, QueueOptions, QueueSettings, Quotas, Reason, Retain, Start, SubscriptionOptions,
+    SubscriptionSettings, partition_of,
 };
 use tokio::time::timeout;
 
@@ -112,6 +112,32 @@ fn full_queue_does_not_delay_other_subjects_from_the_same_partition() {
         assert!(!matches!(timeout(s(3), &mut blocked).await, Ok(Ok(Ok(_)))), "the queue is full");
         route("b.x", 3).commit().await.expect("the other queue has room");
         assert_eq!(take(&mut attach(&client, "other").await).await, 3);
+    });
+}
+
+#[test]
+fn full_queue_does_not_delay_other_routes_of_an_exchange_from_the_same_partition() {
+    on_one_node(async |_, client| {
+        client.namespaces().add_partitions("default", 2, 0).await.expect("partitions");
+        for queue in ["q", "other"] {
+            let small = QueueSettings { max_length: Some(1), ..QueueSettings::default() };
+            client.queues().create(queue, small).await.expect("a queue");
+            client.topology().bind(Binding::new("amq.direct", queue, queue)).await.expect("a binding");
+        }
+        let via = |exchange: &str, key: &str, value: u32| {
+            let message = Message::new(value.to_string().into()).subject(key);
+            client.partition(1).transaction().publish_via(exchange, message, "application/json").commit()
+        };
+        assert_refused(via("amq.dierct", "q", 0).await, &Reason::UnknownExchange, "amq.dierct");
+        assert_refused(via("amq.direct", "nowhere", 0).await, &Reason::Unroutable, "nowhere");
+        via("amq.direct", "q", 1).await.expect("there is room");
+        let blocked = tokio::spawn(via("amq.direct", "q", 2));
+        tokio::time::sleep(s(1)).await;
+        via("amq.direct", "other", 3).await.expect("the other queue has room");
+        assert_eq!(take(&mut attach(&client, "other").await).await, 3);
+        assert!(!blocked.is_finished(), "it was answered before it arrived");
+        let mut consumer = attach(&client, "q").await;
+        assert_eq!([take(&mut consumer).await, take(&mut consumer).await], [1, 2]);
     });
 }
 

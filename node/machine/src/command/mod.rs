@@ -39,7 +39,7 @@ pub use forward::{Forward, ForwardOn};
 pub use message::{Action, Reschedule, Selector, Unpark};
 pub use namespace::{IDEMPOTENCY_PREFIX, PutNamespace, Quotas};
 pub use partition::{
-    Cargo, Definition, Parcel, PartitionQueue, Relay, SubDefinition, SubjectRoute, TrimRelayed,
+    Cargo, Definition, ExchangeRoute, Parcel, PartitionQueue, Relay, SubDefinition, SubjectRoute, TrimRelayed,
 };
 pub use producer::{CloseProducer, OpenProducer, Publish};
 pub use queue::{CreateQueue, DeleteQueue, Purge, UpdateQueue};

@@ -38,7 +38,7 @@ pub struct Relay {
     /// A [`Cargo`].
     #[prost(enumeration = "Cargo", tag = "3")]
     pub cargo: i32,
-    /// As in [`super::PublishTo`]. Empty for definitions.
+    /// Empty for definitions, and for messages that are routed by subject.
     #[prost(string, tag = "4")]
     pub queue: String,
     /// In ascending order.
@@ -76,9 +76,9 @@ pub struct Parcel {
     /// They are dead letters or forwarded copies.
     #[prost(bool, tag = "5")]
     pub is_forwarded: bool,
-    /// Their publisher lets an exchange drop those that reach no queue.
+    /// An exchange chose their queue. They are fitted to it, and discarded if it has been deleted.
     #[prost(bool, tag = "6")]
-    pub may_be_unroutable: bool,
+    pub is_routed: bool,
     /// Of placed messages: the [`Definition::origin`] of their queue.
     #[prost(uint64, tag = "7")]
     pub origin: u64,
@@ -97,6 +97,17 @@ pub struct SubjectRoute {
     /// Their names.
     #[prost(string, repeated, tag = "2")]
     pub queues: Vec<String>,
+}
+
+/// A queue that exchanges route messages to, as partition 0 told the leader of another.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct ExchangeRoute {
+    /// Its name.
+    #[prost(string, tag = "1")]
+    pub queue: String,
+    /// Ascending indexes among all messages that the transaction publishes through exchanges.
+    #[prost(uint32, repeated, tag = "2")]
+    pub numbers: Vec<u32>,
 }
 
 impl Parcel {

@@ -58,6 +58,9 @@ pub struct Transact {
     /// In a partition after the first, which has no routes: those of its subjects. Since version 6.
     #[prost(message, repeated, tag = "15")]
     pub routes: Vec<super::SubjectRoute>,
+    /// Likewise, the queues that its exchanges route to. Since version 6.
+    #[prost(message, repeated, tag = "16")]
+    pub exchange_routes: Vec<super::ExchangeRoute>,
 }
 
 /// The result of a message that is acknowledged, or the progress of one whose lease is extended. It is

@@ -55,7 +55,7 @@ impl Op {
             }
             Op::PartitionQueue(_) | Op::Relay(_) | Op::TrimRelayed(_) => "a partitioned queue",
             Op::PutNamespace(one) if one.name.contains('@') => "a partition",
-            Op::Transact(one) if !one.routes.is_empty() => "a partition",
+            Op::Transact(one) if !one.routes.is_empty() || !one.exchange_routes.is_empty() => "a partition",
             Op::SetSubOptions(_) => "a rate limit, a concurrency limit or keeping statuses",
             Op::Transact(one) if one.cancel.iter().any(|it| it.in_any_state) => {
                 "cancelling a message that is due"

@@ -57,7 +57,8 @@ impl Copies {
             One { decoded, stored: StagedMessage { encoded, link: None }, offset: Some(offset) }
         };
         let all = batch.each().zip(batch.offsets()).zip(batch.lengths).map(one).collect();
-        Self { namespace, all, batch: batch.bytes.clone(), producer: batch.producer, ..Self::default() }
+        let Messages { producer, is_copy, .. } = batch;
+        Self { namespace, all, batch: batch.bytes.clone(), producer, is_copy, ..Self::default() }
     }
 
     /// `queues`: how many get it.

@@ -1,10 +1,12 @@
 //! Reads the definition of a partitioned queue, and makes a partition's queue match one.
 
+use std::collections::BTreeSet;
+
 use quorate_terms::partitions;
 
 use crate::command::{
-    CreateQueue, CreateSub, Definition, DeleteQueue, DeleteSub, Op, Pause, SetSubOptions, Start,
-    SubDefinition, UpdateQueue, UpdateSub,
+    CreateQueue, CreateSub, Definition, DeleteQueue, Op, Pause, SetSubOptions, Start, SubDefinition,
+    UpdateQueue, UpdateSub,
 };
 use crate::error::Stop;
 use crate::lookup;
@@ -77,36 +79,47 @@ pub(super) fn adopt<S: Store>(
 ) -> Result<(), Stop> {
     let (space, name) = (lookup::namespace(&tx.rows, namespace)?, std::mem::take(&mut wanted.name));
     tx.namespace(space)?.key_partitions = wanted.key_partitions;
-    let exists = lookup::find_queue(&tx.rows, space, Name::queue("name", &name)?)?.is_some();
     // Validation refuses definitions in a partition, so it gets the plain namespace.
-    let plain = || partitions::split(namespace).0.to_owned();
-    if partitions::split(namespace).1 >= Some(wanted.partitions) {
-        return if exists { run(tx, namespace, DeleteQueue { namespace: plain(), name }) } else { Ok(()) };
+    let (plain, own) = partitions::split(namespace);
+    let (is_wanted, mut found) =
+        (own < Some(wanted.partitions), lookup::find_queue(&tx.rows, space, Name::queue("name", &name)?)?);
+    // A restored partition can have an earlier queue or subscription of the same name. What never changes in
+    // one shows that it has been deleted since.
+    if let Some(id) = found
+        && (!is_wanted || tx.queue(id)?.settings.retain.latest_per_key != wanted.queue.retain.latest_per_key)
+    {
+        run(tx, namespace, DeleteQueue { namespace: plain.into(), name: name.clone() })?;
+        found = None;
+    }
+    if !is_wanted {
+        return Ok(());
     }
     let main =
         wanted.subs.iter().find(|sub| sub.name == Name::DEFAULT.as_str()).or_else(|| wanted.subs.first());
     let settings = main.ok_or(Refusal::LastSubscription)?.settings;
-    if !exists {
+    if found.is_none() {
         let (namespace, name, queue) = (namespace.into(), name.clone(), wanted.queue);
         super::create_queue(tx, &CreateQueue { namespace, name, settings, queue, ..CreateQueue::default() })?;
     }
     let (id, _) = lookup::whole_queue(&tx.rows, namespace, &name)?;
     set_partitions(tx, id, (namespace, &name), (wanted.partitions, wanted.origin))?;
     let mut old = of(tx, id, &name)?.subs;
-    for sub in &wanted.subs {
-        if !old.contains(sub) {
-            adopt_sub(tx, (namespace, &name), sub.clone(), old.iter().any(|old| old.name == sub.name))?;
-        }
-        // Only now, because a queue keeps at least one subscription.
-        for gone in old.extract_if(.., |old| wanted.subs.iter().all(|sub| sub.name != old.name)) {
-            run(tx, namespace, DeleteSub { namespace: plain(), queue: name.clone(), name: gone.name })?;
-        }
+    let identity =
+        |sub: &SubDefinition| (sub.name.clone(), sub.settings.order, sub.settings.per_key_inflight);
+    let stays: BTreeSet<_> = wanted.subs.iter().map(identity).collect();
+    for gone in old.extract_if(.., |old| !stays.contains(&identity(old))) {
+        let sub = lookup::sub(&tx.rows, id, &gone.name)?;
+        super::delete_sub::remove(tx, sub, Name::or_default("name", &gone.name)?)?;
     }
-    run(
-        tx,
-        namespace,
-        UpdateQueue { namespace: plain(), name, queue: wanted.queue, ..UpdateQueue::default() },
-    )
+    for sub in wanted.subs.into_iter().filter(|sub| !old.contains(sub)) {
+        let exists = old.iter().any(|old| old.name == sub.name);
+        // A queue with priorities refuses an ordered subscription.
+        tx.queue(id)?.settings.priorities &= exists || wanted.queue.priorities;
+        adopt_sub(tx, (namespace, &name), sub, exists)?;
+    }
+    // Last, because a change of retention deletes what no subscription needs.
+    let (plain, queue) = (plain.into(), wanted.queue);
+    run(tx, namespace, UpdateQueue { namespace: plain, name, queue, ..UpdateQueue::default() })
 }
 
 fn adopt_sub<S: Store>(

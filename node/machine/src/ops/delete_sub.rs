@@ -5,7 +5,7 @@ use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
 
 use crate::command::DeleteSub;
-use crate::error::Done;
+use crate::error::{Done, Stop};
 use crate::lookup;
 use crate::names::Name;
 use crate::reply::{Refusal, Reply};
@@ -21,7 +21,13 @@ pub(crate) fn delete_sub<S: Store>(tx: &mut Tx<'_, S>, command: &DeleteSub) -> D
     if tx.queue(queue)?.subs.len() == 1 {
         return Err(Refusal::LastSubscription.into());
     }
-    let name = Name::or_default("name", &command.name)?;
+    remove(tx, id, Name::or_default("name", &command.name)?)?;
+    Ok(Reply::Done)
+}
+
+/// A caller that removes a queue's last subscription has to add another.
+pub(super) fn remove<S: Store>(tx: &mut Tx<'_, S>, id: SubId, name: Name<'_>) -> Result<(), Stop> {
+    let queue = id.queue;
     tx.rows.delete(&key::sub_name(queue, name))?;
     let Sub { next_token, seat, .. } = *tx.sub(id)?;
     let row = tx.queue(queue)?;
@@ -33,8 +39,7 @@ pub(crate) fn delete_sub<S: Store>(tx: &mut Tx<'_, S>, command: &DeleteSub) -> D
     let counts = tx.namespace(queue.namespace)?;
     counts.subscriptions = counts.subscriptions.saturating_sub(1);
     following::begin_to_end(tx, SubId { sub: seat, ..id })?;
-    super::lifetime::used(tx, id.queue, false)?;
-    Ok(Reply::Done)
+    Ok(super::lifetime::used(tx, queue, false)?)
 }
 
 /// Gives up a subscription's number. What stands under it is left to ticks, and so are the chunks that nobody

@@ -5,12 +5,13 @@
 
 use prost::Message as _;
 use quorate_simpoint::{Bug, planted};
-use quorate_terms::routing::EXCHANGES;
 
 use super::append::{self, Messages};
+use super::copies::Copies;
 use super::definitions;
-use crate::command::{Cargo, Definition, Parcel, PublishTo, Relay, Tolerance, Transact};
+use crate::command::{Cargo, Definition, Parcel, PublishTo, Relay, Transact};
 use crate::error::{Done, Stop};
+use crate::exchanges::options::Adapter;
 use crate::message::PRIORITISED;
 use crate::reply::{Refusal, Reply, Span};
 use crate::store::Store;
@@ -22,11 +23,17 @@ use crate::{lookup, outbox};
 
 pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
     let queue = match command.queue.as_str() {
-        "" | EXCHANGES => QueueId::shared(lookup::namespace(&tx.rows, &command.namespace)?),
+        "" => QueueId::shared(lookup::namespace(&tx.rows, &command.namespace)?),
         name => match lookup::queue(&tx.rows, &command.namespace, name) {
             Err(Stop::Refused(_)) if planted(Bug::RelayOvertakesDefinition) => {
                 let next = command.parcels.last().map_or(0, Parcel::end);
                 return Ok(Reply::Relayed { next, blocked: None, onward: None });
+            }
+            // The deletion of their queue would have removed an exchange's copies as well.
+            Err(Stop::Refused(refusal)) if command.parcels.first().is_some_and(|first| first.is_routed) => {
+                let routed = command.parcels.iter().take_while(|parcel| parcel.is_routed).count();
+                let blocked = (routed < command.parcels.len()).then(|| Box::new(refusal));
+                return Ok(Reply::Relayed { next: command.parcels[routed - 1].end(), blocked, onward: None });
             }
             found => found?,
         },
@@ -44,7 +51,7 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
             return Err(Refusal::Invalid { field: "queue", problem }.into());
         }
     }
-    let place = key::relayed(queue, command.source, command.cargo(), &command.queue);
+    let place = key::relayed(queue, command.source, command.cargo());
     let before: Relayed = row::get(&tx.rows, &place)?.unwrap_or_default();
     tx.placing = if command.cargo() == Cargo::Unplaced { Placing::Passing } else { Placing::Arrived };
     let mut next = if planted(Bug::RelayRepeatStored) { 0 } else { before.next };
@@ -117,14 +124,15 @@ fn store<S: Store>(
         let Messages { lengths, bytes, attributes, .. } = messages;
         let (queue, lengths) = (command.queue.clone(), lengths.to_vec());
         let publish = vec![PublishTo { queue, lengths, messages: bytes.clone(), attributes }];
-        // A full queue makes them wait: their publisher can no longer be told.
-        let tolerance = if parcel.may_be_unroutable { Tolerance::Unroutable } else { Tolerance::None };
-        let (namespace, tolerance) = (command.namespace.clone(), tolerance.into());
-        return super::transact(tx, &Transact { namespace, publish, tolerance, ..Transact::default() })
-            .map(drop);
+        let namespace = command.namespace.clone();
+        return super::transact(tx, &Transact { namespace, publish, ..Transact::default() }).map(drop);
     }
     if !messages.forwarded {
         outbox::check_pressure(tx.queue(queue)?)?;
+    }
+    if parcel.is_routed {
+        let (adapter, all) = (Adapter::of(tx, queue)?, Vec::from_iter(0..messages.lengths.len() as u32));
+        return Copies::of_batch(queue.namespace, messages).append(tx, queue, &adapter, &all).map(drop);
     }
     // Their source has checked that, or could not. A queue without priorities still gets them.
     if !tx.queue(queue)?.settings.priorities {

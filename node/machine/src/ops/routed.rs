@@ -2,11 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_terms::partitions;
+use quorate_terms::routing::EXCHANGES;
+
 use super::append::Messages;
 use super::bounds::Bounds;
 use super::copies::Copies;
-use super::fan_out;
-use crate::command::{PublishTo, Tolerance, Transact};
+use super::{fan_out, split};
+use crate::command::{ExchangeRoute, PublishTo, Tolerance, Transact};
 use crate::error::Stop;
 use crate::exchanges::options::Adapter;
 use crate::exchanges::walk::{Targets, Walk};
@@ -36,12 +39,14 @@ pub(super) fn publish<S: Store>(
     bounds: &mut Bounds,
     done: &mut Transacted,
 ) -> Result<(), Stop> {
+    if let (name, Some(source @ 1..)) = partitions::split(&command.namespace) {
+        return pass(tx, (namespace, name, source), (command, nth), bounds, done);
+    }
     let PublishTo { lengths, messages, attributes, .. } = &command.publish[nth as usize];
     let copies = Copies::of_batch(namespace, Messages::new(lengths, messages, *attributes, command.producer));
     let rejected = (command.tolerance() == Tolerance::Rejected).then(BTreeSet::new);
     let mut batch = Batch { namespace, copies, rejected };
-    let before: u32 =
-        command.publish[..nth as usize].iter().map(|earlier| earlier.lengths.len() as u32).sum();
+    let before = count(&command.publish[..nth as usize]);
 
     let targets = batch.route(tx, bounds, command.tolerance())?;
     let mut queues: BTreeMap<&(String, QueueId), Vec<u32>> = BTreeMap::new();
@@ -68,6 +73,47 @@ pub(super) fn publish<S: Store>(
     }
     done.rejected.extend(batch.rejected.into_iter().flatten().map(|at| before + at));
     Ok(batch.copies.release(tx)?)
+}
+
+fn count<'a>(batches: impl IntoIterator<Item = &'a PublishTo>) -> u32 {
+    batches.into_iter().map(|batch| batch.lengths.len() as u32).sum()
+}
+
+/// In a partition after the first, the command has the routes. Each queue's copies go to partition 0 in an
+/// outbox of their own, so that a full queue delays no other.
+fn pass<S: Store>(
+    tx: &mut Tx<'_, S>,
+    from: (u32, &str, u32),
+    (command, nth): (&Transact, u32),
+    bounds: &Bounds,
+    done: &mut Transacted,
+) -> Result<(), Stop> {
+    let (earlier, own) = (&command.publish[..nth as usize], &command.publish[nth as usize]);
+    let all = Messages::new(&own.lengths, &own.messages, own.attributes, 0);
+    let first = count(earlier.iter().filter(|batch| batch.queue == EXCHANGES));
+    let (offsets, mut is_routed) = (all.offsets(), vec![false; own.lengths.len()]);
+    for ExchangeRoute { queue, numbers } in &command.exchange_routes {
+        let later = numbers[numbers.partition_point(|at| *at < first)..].iter();
+        let some =
+            Vec::from_iter(later.map(|at| (at - first) as usize).take_while(|at| *at < is_routed.len()));
+        if some.is_empty() {
+            continue;
+        }
+        some.iter().for_each(|at| is_routed[*at] = true);
+        let (lengths, bytes, attributes) = all.some(&some, &offsets);
+        split::pass_to_first(tx, from, queue, Messages::new(&lengths, &bytes, attributes, 0), true)?;
+        tx.rows.work(some.len() as u64 / 8);
+        bounds.check(tx)?;
+        let positions = vec![PositionRun { first_position: 0, count: some.len() as u32, duplicate: false }];
+        done.published.push(Placed { queue: queue.clone(), positions, nth });
+    }
+    for ((at, message), _) in (count(earlier)..).zip(all.each()).zip(is_routed).filter(|(_, is)| !is) {
+        if command.tolerance() == Tolerance::None {
+            return Err(Refusal::Unroutable(message.routing_keys()[0].to_string()).into());
+        }
+        done.unroutable.push(at);
+    }
+    Ok(())
 }
 
 impl Batch {

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_terms::partitions;
+use quorate_terms::routing::EXCHANGES;
 
 use super::append::{self, Messages};
-use crate::command::{Cargo, Condition, IDEMPOTENCY_PREFIX, Parcel, PublishTo, Tolerance, Transact};
+use crate::command::{Cargo, Condition, IDEMPOTENCY_PREFIX, Parcel, PublishTo, Transact};
 use crate::error::Stop;
 use crate::message::{ASSIGNED, IDENTIFIED, KEYED, Message};
 use crate::names::Name;
@@ -155,7 +156,7 @@ pub(super) fn pass_to_first<S: Store>(
     (id, namespace, source): (u32, &str, u32),
     queue: &str,
     messages: Messages<'_>,
-    may_be_unroutable: bool,
+    is_routed: bool,
 ) -> Result<(), Stop> {
     let (namespace, queue, cargo) = (namespace.into(), queue.into(), Cargo::Unplaced.into());
     let to = Transit { namespace, source, queue, cargo, ..Transit::default() };
@@ -163,7 +164,7 @@ pub(super) fn pass_to_first<S: Store>(
     if !messages.is_copy {
         quotas::check_bytes(tx.namespace(id)?, messages.bytes.len() as u64)?;
     }
-    let parcel = Parcel { may_be_unroutable, ..parcel_of(messages) };
+    let parcel = Parcel { is_routed, ..parcel_of(messages) };
     Ok(transit::push(tx, id, to, StoredParcel { parcel, ..StoredParcel::default() })?)
 }
 
@@ -175,7 +176,7 @@ pub(super) fn pass_if_unknown<S: Store>(
 ) -> Result<Option<Placed>, Stop> {
     let (_, Some(1..)) = partitions::split(&command.namespace) else { return Ok(None) };
     let PublishTo { queue, lengths, messages, attributes } = &command.publish[nth as usize];
-    if queue.is_empty() && !command.routes.is_empty() {
+    if queue == EXCHANGES || queue.is_empty() && !command.routes.is_empty() {
         return Ok(None);
     }
     if let Ok(name) = Name::queue("queue", queue)
@@ -198,7 +199,7 @@ pub(super) fn pass<S: Store>(
     let (namespace, Some(source @ 1..)) = partitions::split(&command.namespace) else {
         return Err(Refusal::UnknownQueue(queue.into()).into());
     };
-    pass_to_first(tx, (id, namespace, source), queue, messages, command.tolerance() != Tolerance::None)?;
+    pass_to_first(tx, (id, namespace, source), queue, messages, false)?;
     Ok(vec![PositionRun { first_position: 0, count: messages.lengths.len() as u32, duplicate: false }])
 }
 

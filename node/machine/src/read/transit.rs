@@ -4,14 +4,12 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use quorate_terms::partitions::bind;
-use quorate_terms::routing::EXCHANGES;
 
 use super::error::ReadError;
 use super::rows::queue_row;
 use crate::command::{Cargo, Parcel, Relay};
 use crate::limits::{DEFINITIONS_IN_TRANSIT_MAX, RELAY_BYTES, RELAY_PARCELS_MAX};
 use crate::message::{KEYED, Message, PRIORITISED};
-use crate::names::Name;
 use crate::reply::{Problem, Refusal, Span};
 use crate::store::{Read, StoreError};
 use crate::tables::row::{self, StoredParcel, Transit};
@@ -140,7 +138,7 @@ pub fn routed_to(store: &impl Read, namespace: &str, subject: &str) -> Result<Ve
     Ok(found.into_keys().collect())
 }
 
-/// Refuses a message for which this partition has no queue or exchange, or which its queue does not take.
+/// Refuses a message for which this partition has no queue, or which its queue does not take.
 /// `attributes` are those of its batch.
 pub fn check_target(
     store: &impl Read,
@@ -149,24 +147,15 @@ pub fn check_target(
     attributes: u32,
 ) -> Result<(), ReadError> {
     let invalid = |field, problem: Problem| Err(Refusal::Invalid { field, problem }.into());
-    match queue {
-        EXCHANGES if Name::queue("exchange", &message.exchange()).is_err() => Ok(()),
-        EXCHANGES => super::exchange(store, namespace, &message.exchange()).map(drop),
-        _ => {
-            let (id, count) = lookup::whole_queue(store, namespace, queue)?;
-            let settings = queue_row(store, id)?.settings;
-            if attributes & PRIORITISED != 0 && !settings.priorities {
-                invalid("priority", "priorities are not enabled in the queue's settings".into())
-            } else if attributes & KEYED == 0 && settings.retain.latest_per_key {
-                invalid("key", "required, because the queue retains the latest message per key".into())
-            } else if let Some(given) = message.partition.filter(|given| (2..=*given).contains(&count)) {
-                invalid(
-                    "partition",
-                    Problem::NotWithin { found: given.into(), min: 0, max: (count - 1).into() },
-                )
-            } else {
-                Ok(())
-            }
-        }
+    let (id, count) = lookup::whole_queue(store, namespace, queue)?;
+    let settings = queue_row(store, id)?.settings;
+    if attributes & PRIORITISED != 0 && !settings.priorities {
+        invalid("priority", "priorities are not enabled in the queue's settings".into())
+    } else if attributes & KEYED == 0 && settings.retain.latest_per_key {
+        invalid("key", "required, because the queue retains the latest message per key".into())
+    } else if let Some(given) = message.partition.filter(|given| (2..=*given).contains(&count)) {
+        invalid("partition", Problem::NotWithin { found: given.into(), min: 0, max: (count - 1).into() })
+    } else {
+        Ok(())
     }
 }

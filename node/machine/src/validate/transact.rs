@@ -3,12 +3,12 @@
 use super::field::{at_most, invalid, message, namespace};
 use super::messages::{batch, ranges, reasons};
 use crate::command::{
-    Cancel, Condition, LeaseRange, Outcome, Put, Report, Require, RequireLengthBelow, RequireTail,
-    RequireVersion, SettleLease, SettleRange, TakeParked, Transact,
+    Cancel, Condition, ExchangeRoute, LeaseRange, Outcome, Put, Report, Require, RequireLengthBelow,
+    RequireTail, RequireVersion, SettleLease, SettleRange, TakeParked, Transact,
 };
 use crate::limits::{
-    KV_VALUE_BYTES_MAX, PROGRESS_BYTES_MAX, PUBLISH_BYTES_MAX, RESULT_BYTES_MAX, SETTLE_MESSAGES_MAX,
-    TRANSACTION_MESSAGES_MAX, TRANSACTION_PARTS_MAX, TTL_MS_MAX,
+    KV_VALUE_BYTES_MAX, PARTITION_FAN_OUT_MAX, PROGRESS_BYTES_MAX, PUBLISH_BYTES_MAX, RESULT_BYTES_MAX,
+    SETTLE_MESSAGES_MAX, TRANSACTION_MESSAGES_MAX, TRANSACTION_PARTS_MAX, TTL_MS_MAX,
 };
 use crate::names::{KvKey, Name};
 use crate::ops::Range;
@@ -47,6 +47,13 @@ pub(crate) fn transact(command: &Transact) -> Result<(), Refusal> {
     }
     for queue in command.routes.iter().flat_map(|route| &route.queues) {
         Name::queue("routes", queue)?;
+    }
+    at_most("routes", command.exchange_routes.len() as u64, PARTITION_FAN_OUT_MAX, "queues")?;
+    for ExchangeRoute { queue, numbers } in &command.exchange_routes {
+        Name::queue("routes", queue)?;
+        if !numbers.is_sorted_by(|one, next| one < next) {
+            return invalid("routes", "the indexes of their messages must ascend");
+        }
     }
     command.put.iter().try_for_each(put)?;
     reports(command)

@@ -251,6 +251,7 @@ impl Transacting {
             tolerance: 0,
             reports: Vec::new(),
             routes: Vec::new(),
+            exchange_routes: Vec::new(),
             namespace: namespace(),
             producer,
             epoch,

@@ -18,7 +18,6 @@ use quorate_machine::command::Cargo;
 use quorate_machine::read::{self, ReadError};
 use quorate_machine::reply::Span;
 use quorate_simpoint::{Bug, planted};
-use quorate_terms::routing::EXCHANGES;
 use tokio::sync::{RwLock, Semaphore};
 use tokio::time::Instant;
 
@@ -135,7 +134,6 @@ impl Service {
             let what = match outbox.queue.as_str() {
                 _ if outbox.cargo == Cargo::Definitions => "changes of queues".into(),
                 "" => "messages by subject".into(),
-                EXCHANGES => "messages for exchanges".into(),
                 name if context.permit(Need::Any(name)).is_ok() => format!("messages for {name}"),
                 _ => continue,
             };

@@ -49,6 +49,6 @@ impl Service {
             served.arrived(span, CALL_WAIT).await?;
         }
         let blocked = blocked.map(|refusal| refusal.to_string()).unwrap_or_default();
-        Ok(RelayResponse { next, blocked, queues: Vec::new() })
+        Ok(RelayResponse { next, blocked, ..RelayResponse::default() })
     }
 }

@@ -34,8 +34,6 @@ pub(crate) fn parcel(number: u64) -> Key {
     Key::table(Table::Parcel).u64(number)
 }
 
-/// `name` tells apart the outboxes that have no queue.
-pub(crate) fn relayed(queue: QueueId, source: u32, cargo: Cargo, name: &str) -> Key {
-    let is_exchange = name == quorate_terms::routing::EXCHANGES;
-    Key::table(Table::Relayed).queue(queue).u32(source).u8(cargo as u8).u8(is_exchange.into())
+pub(crate) fn relayed(queue: QueueId, source: u32, cargo: Cargo) -> Key {
+    Key::table(Table::Relayed).queue(queue).u32(source).u8(cargo as u8)
 }

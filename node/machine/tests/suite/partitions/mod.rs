@@ -1,5 +1,6 @@
 //! Tests of partitioned queues. Each shard is a state machine of its own, and the tests relay between them.
 
+mod exchanges;
 pub mod largest;
 mod model;
 mod random;
@@ -10,13 +11,15 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::MemoryStore;
 use quorate_machine::command::{
-    Attach, Cargo, CreateQueue, Definition, Op, Parcel, PartitionQueue, Publish, PublishTo, PutNamespace,
-    Quotas, Relay, SubDefinition, Transact, TrimRelayed,
+    Attach, Cargo, CreateQueue, Definition, ExchangeRoute, Op, Parcel, PartitionQueue, Publish, PublishTo,
+    PutNamespace, Quotas, Relay, SubDefinition, Transact, TrimRelayed,
 };
 use quorate_machine::message::{Message, attributes};
 use quorate_machine::read::{self, Outbound, Waiting};
 use quorate_machine::reply::{Outcome, Refusal, Reply};
+use quorate_machine::tables::Table;
 use quorate_terms::partitions::bind;
+use quorate_terms::routing::EXCHANGES;
 
 use crate::common::{World, holder};
 
@@ -61,6 +64,10 @@ impl Cluster {
     fn define(&mut self, op: impl Into<Op>) {
         self.ok(0, op);
         self.drain();
+    }
+
+    fn has_rows(&self, at: u32, tables: &[Table]) -> bool {
+        self.store(at).rows().any(|(key, _)| tables.iter().any(|table| *table as u8 == key[0]))
     }
 
     fn outboxes(&self, at: u32) -> Vec<Outbound> {
@@ -216,8 +223,7 @@ pub fn everything_new() -> Vec<Op> {
     let messages = Bytes::from(definition.encode_to_vec());
     let definition =
         Parcel { number: 1, lengths: vec![messages.len() as u32], messages, ..Parcel::default() };
-    let passed =
-        Parcel { is_forwarded: true, may_be_unroutable: true, ..parcel(5, batch("", &assigned(0, "c"))) };
+    let passed = Parcel { is_forwarded: true, is_routed: true, ..parcel(5, batch("", &assigned(0, "c"))) };
     vec![
         partitioned(plain("parts"), 2),
         relay((0, 1), Cargo::Definitions, "", definition),
@@ -230,6 +236,11 @@ pub fn everything_new() -> Vec<Op> {
         ),
         relay((1, 0), Cargo::Unplaced, "jobs", passed),
         transact(&bound(1), "jobs", &assigned(0, "d")).into(),
+        Transact {
+            exchange_routes: vec![ExchangeRoute { queue: "jobs".into(), numbers: vec![0] }],
+            ..transact(&bound(1), EXCHANGES, &assigned(0, "e"))
+        }
+        .into(),
         // The definition, without and with an epoch before it.
         TrimRelayed { numbers: vec![1, 1_001] }.into(),
     ]

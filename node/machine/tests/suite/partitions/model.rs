@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use quorate_machine::command::Cargo;
 use quorate_machine::message::Message;
 use quorate_terms::partitions::of_key;
+use quorate_terms::routing::EXCHANGES;
 
 use super::PARTITIONS;
 
@@ -61,6 +62,8 @@ pub struct Item {
 #[derive(Clone, Debug)]
 enum Content {
     Message(Message),
+    /// An exchange chose its queue.
+    Routed(Message),
     /// Without settings, the queue was deleted.
     Definition(String, u64, Option<Settings>),
 }
@@ -188,6 +191,9 @@ impl Model {
 
     /// Publishes to any queue, or by subject.
     fn enter(&mut self, at: u32, entry: Entry, name: &str, batch: &[Message]) -> Result<(), Refused> {
+        if name == EXCHANGES {
+            return self.route(at, batch);
+        }
         if at > 0 && self.settings(at, name).is_none() {
             let way = Way { source: at, target: 0, cargo: Cargo::Unplaced, queue: name.into() };
             self.send(way, 0, batch.iter().cloned().map(Content::Message).collect());
@@ -206,6 +212,19 @@ impl Model {
             let some: Vec<Message> = batch.iter().filter(|message| goes_to(message, name)).cloned().collect();
             self.publish(0, entry, name, &some)
         })
+    }
+
+    /// Publishes through the default exchange from a later partition. A subject is the name of a queue.
+    fn route(&mut self, source: u32, batch: &[Message]) -> Result<(), Refused> {
+        let mut queues = BTreeMap::<String, Vec<Content>>::new();
+        for message in batch {
+            self.settings(0, &message.subject).ok_or(Refused::Unroutable)?;
+            queues.entry(message.subject.clone()).or_default().push(Content::Routed(message.clone()));
+        }
+        for (queue, copies) in queues {
+            self.send(Way { source, target: 0, cargo: Cargo::Unplaced, queue }, 0, copies);
+        }
+        Ok(())
     }
 
     /// Takes the oldest messages out of a queue. Those that fail are forwarded, without id and partition.
@@ -229,6 +248,9 @@ impl Model {
         parcels: &[Vec<Item>],
     ) -> Result<(), Refused> {
         for parcel in parcels {
+            if matches!(parcel[0].content, Content::Routed(_)) && self.settings(at, &way.queue).is_none() {
+                continue;
+            }
             let last = *self.taken(way, at)?;
             if way.cargo == Cargo::Placed && self.queues[&(at, way.queue.clone())].life != parcel[0].life {
                 return Err(Refused::UnknownQueue);
@@ -261,7 +283,7 @@ impl Model {
                 Content::Definition(name, defined, settings) => {
                     self.adopt(at, name, (*life, *defined), *settings)
                 }
-                Content::Message(message) => batch.push(message.clone()),
+                Content::Message(message) | Content::Routed(message) => batch.push(message.clone()),
             }
         }
         match way.cargo {

@@ -15,6 +15,7 @@ use quorate_machine::command::{
 use quorate_machine::message::Message;
 use quorate_machine::read::{self, Outbound};
 use quorate_machine::reply::{Refusal, Reply};
+use quorate_terms::routing::EXCHANGES;
 
 use super::model::{DEAD, EVERYWHERE, Entry, Item, Model, Refused, Settings, Way};
 use super::{Cluster, PARTITIONS, attach, batch, bound, partitioned, plain, publish, raise};
@@ -95,7 +96,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => Just(Change::Rule),
         2 => Just(Change::Spare),
     ];
-    let parts = collection::vec((select(&["a", "b", DEAD, ""][..]), messages()), 1..3);
+    let parts = collection::vec((select(&["a", "b", DEAD, "", EXCHANGES][..]), messages()), 1..3);
     let send = (any::<Index>(), 1..4usize, prop::bool::weighted(0.2), prop::bool::weighted(0.7))
         .prop_map(|(lane, parcels, is_late, is_answered)| Step::Send { lane, parcels, is_late, is_answered });
     prop_oneof![
@@ -204,9 +205,16 @@ impl Run {
             }
             Step::Transact(at, mut parts) => {
                 let (at, namespace, entry) = entering(at);
+                // The model of one shard covers exchanges in partition 0.
+                parts.iter_mut().filter(|(queue, _)| at == 0 && *queue == EXCHANGES).for_each(|it| it.0 = "");
                 parts.iter_mut().for_each(|(_, messages)| self.number(messages));
                 let publish = parts.iter().map(|(queue, messages)| batch(queue, messages)).collect();
-                let reply = self.cluster.run(at, Transact { namespace, publish, ..Transact::default() });
+                let routed = parts.iter().filter(|(queue, _)| *queue == EXCHANGES);
+                let routed = Vec::from_iter(routed.flat_map(|(_, messages)| messages.clone()));
+                let routing = read::routing(self.cluster.store(0), &bound(0), &routed);
+                let exchange_routes = routing.expect("the default exchange exists").routes;
+                let command = Transact { namespace, publish, exchange_routes, ..Transact::default() };
+                let reply = self.cluster.run(at, command);
                 assert_eq!(reply.map(drop).map_err(refused), self.model.transact(at, entry, &parts));
             }
             Step::Consume { at, queue, count, fails } => self.consume(at, queue, count, fails),

@@ -2,18 +2,17 @@
 
 use quorate_machine::command::{
     BeginEpoch, Cargo, CreateQueue, CreateSub, DeleteSub, OnFull, OpenProducer, Order, Pause, Publish,
-    PutNamespace, SetSubOptions, Settings, Start, StartKind, SubOptions, Tick, Transact, UpdateSub,
+    PutNamespace, QueueSettings, Retain, SetSubOptions, Settings, Start, StartKind, SubOptions, Tick,
+    Transact, UpdateSub,
 };
-use quorate_machine::limits::{DEFINITIONS_IN_TRANSIT_MAX, SHARED_BYTES_MIN, TRANSIT_BYTES_MAX};
-use quorate_machine::message::{Header, Message};
+use quorate_machine::limits::{DEFINITIONS_IN_TRANSIT_MAX, TRANSIT_BYTES_MAX};
+use quorate_machine::message::Message;
 use quorate_machine::read::{self, SubInfo};
 use quorate_machine::reply::{PositionRun, Refusal, Reply, Span};
 use quorate_machine::tables::Table;
-use quorate_terms::routing::{EXCHANGE_HEADER, EXCHANGES};
 
 use super::{Cluster, add_partition, assigned, attach, bound, partitioned, plain, publish, raise, transact};
 use crate::common::{World, holder};
-use crate::exchanges::bind;
 use crate::outbox::{delete, limited, set_limit};
 
 fn with_jobs() -> Cluster {
@@ -21,10 +20,6 @@ fn with_jobs() -> Cluster {
 }
 
 impl Cluster {
-    fn has_rows(&self, at: u32, tables: &[Table]) -> bool {
-        self.store(at).rows().any(|(key, _)| tables.iter().any(|table| *table as u8 == key[0]))
-    }
-
     fn is_in_transit(&self, at: u32, span: Span) -> bool {
         read::in_transit(self.store(at), span).expect("memory works").is_some()
     }
@@ -143,36 +138,6 @@ fn changes_are_refused_while_too_many_wait_for_a_partition() {
 }
 
 #[test]
-fn body_that_queues_share_arrives_whole_through_an_exchange() {
-    let cluster = &mut with_jobs();
-    cluster.define(plain("audit"));
-    ["jobs", "audit"].into_iter().for_each(|queue| cluster.define(bind("amq.fanout", queue, "")));
-    let headers = vec![Header { name: EXCHANGE_HEADER.into(), value: "amq.fanout".into() }];
-    let body = "x".repeat(2 * SHARED_BYTES_MIN);
-    let message = |to| Message {
-        body: body.clone().into(),
-        headers: headers.clone(),
-        partition: Some(to),
-        ..Message::default()
-    };
-    for at in [0, 3] {
-        cluster.ok(at, transact(&bound(at), EXCHANGES, &[message(0), message(1)]));
-    }
-    cluster.drain();
-    assert!(cluster.has_rows(0, &[Table::Link]), "the body is shared");
-    assert!((0..2).all(|at| cluster.messages(at, "jobs") == [message(at), message(at)]));
-    assert!(cluster.bodies(0, "audit") == body.repeat(4));
-    ["jobs", "audit"].into_iter().for_each(|queue| cluster.define(delete(queue)));
-    for at in [0, 1, 3] {
-        cluster.ok(at, Tick {});
-        assert!(
-            !cluster.has_rows(at, &[Table::Body, Table::Link, Table::Pin, Table::Parcel]),
-            "partition {at}"
-        );
-    }
-}
-
-#[test]
 fn parcels_after_a_data_loss_are_not_taken_for_repeats() {
     let cluster = &mut with_jobs();
     let backup = cluster.store(1).clone();
@@ -203,6 +168,43 @@ fn partition_that_lost_its_state_adopts_the_next_definition() {
         assert_eq!((cluster.subs(1), cluster.in_transit()), (cluster.subs(0), 0));
         let shown = read::queue(cluster.store(1), &bound(1), "jobs").expect("it exists");
         assert_eq!((shown.partitions, shown.queue.max_length), (2, limit));
+    }
+}
+
+#[test]
+fn restored_partition_adopts_a_queue_that_was_created_again_with_other_fixed_settings() {
+    let keyed = Settings { order: Order::Key.into(), ..Settings::default() };
+    let with = |settings, queue| CreateQueue { settings, queue, ..plain("jobs") };
+    let (none, retain) = (QueueSettings::default(), Retain { latest_per_key: true, ..Retain::default() });
+    let all = [
+        with(keyed, none),
+        with(Settings::default(), QueueSettings { priorities: true, ..none }),
+        with(Settings { per_key_inflight: 2, ..keyed }, none),
+        with(keyed, QueueSettings { retain, ..none }),
+        with(
+            Settings::default(),
+            QueueSettings { retain: Retain { bytes: 1, until_done: true, ..none.retain }, ..none },
+        ),
+    ];
+    for (old, new) in all.iter().flat_map(|old| all.iter().map(move |new| (old, new))) {
+        let cluster = &mut Cluster::with([partitioned(old.clone(), 2)]);
+        let message = Message { key: "k".into(), ..assigned(1, "a").remove(0) };
+        cluster.ok(1, publish(&bound(1), "jobs", &[message]));
+        cluster.ok(1, attach(&bound(1), "jobs", 1));
+        let backup = cluster.store(1).clone();
+        cluster.define(delete("jobs"));
+        cluster.define(partitioned(new.clone(), 2));
+        cluster.world(1).store = backup;
+        cluster.define(raise("jobs", 2));
+        cluster.ok(1, Tick {});
+        assert_eq!((cluster.subs(1), cluster.in_transit()), (cluster.subs(0), 0), "{old:?} to {new:?}");
+        let settings = [0, 1].map(|at| read::queue(cluster.store(at), &bound(at), "jobs").expect("it").queue);
+        assert_eq!(settings[0], settings[1]);
+        // Replacing a subscription keeps the queue's messages.
+        assert_eq!(
+            cluster.bodies(1, "jobs"),
+            if old.queue.retain.latest_per_key == new.queue.retain.latest_per_key { "a" } else { "" }
+        );
     }
 }
 

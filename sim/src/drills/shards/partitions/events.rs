@@ -42,8 +42,8 @@ pub(super) async fn work(own: &Workload, client: &Client) {
     let (mut direct, mut named) = (Sender::new(EVENTS, None), Sender::new(EVENTS, Some("named")));
     let publishing = own.write(async || {
         let (keys, partition) = ([own.any_key(), own.any_key()], own.below(own.partitions));
-        let routes = [Route::ByName, Route::ByName, Route::BySubject, Route::Unmet];
-        match routes.get(own.below(5) as usize) {
+        let routes = [Route::ByName, Route::ByName, Route::BySubject, Route::ByExchange, Route::Unmet];
+        match routes.get(own.below(6) as usize) {
             Some(route) => history::transact(own, client, EVENTS, &keys, (partition, *route)).await,
             None => named.send(own, client, &keys).await,
         }

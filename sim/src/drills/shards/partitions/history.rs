@@ -19,6 +19,8 @@ pub(super) enum Route {
     ByName,
     /// Partition 0 has the routes, so the messages may be relayed twice.
     BySubject,
+    /// Likewise, through the default exchange.
+    ByExchange,
     /// With a requirement that fails.
     Unmet,
 }
@@ -119,6 +121,10 @@ pub(super) async fn transact(
         let message = Message::new(number).key(own.keys[*key].clone());
         transaction = match route {
             Route::BySubject => transaction.route(message.subject(queue)),
+            Route::ByExchange => {
+                let raw = Message::new(number.to_string().into()).key(own.keys[*key].clone());
+                transaction.publish_via("", raw.subject(queue), "application/json")
+            }
             Route::ByName | Route::Unmet => transaction.publish(&client.queue::<usize>(queue), message),
         };
     }

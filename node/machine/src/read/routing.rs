@@ -1,0 +1,86 @@
+//! Routes messages through exchanges without storing them, for a partition that has no exchanges.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::error::ReadError;
+use crate::command::ExchangeRoute;
+use crate::exchanges::options::Adapter;
+use crate::exchanges::walk::Walk;
+use crate::limits::{PARTITION_FAN_OUT_MAX, ROUTED_COPIES_MAX, ROUTING_ROWS_MAX};
+use crate::lookup;
+use crate::message::Message;
+use crate::reply::Refusal;
+use crate::store::{Read, Store, StoreError};
+use crate::tx::Tx;
+use crate::versions::OUTBOXES;
+use crate::work::Budget;
+
+/// Where messages go.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Routing {
+    /// In the order of the queues' names.
+    pub routes: Vec<ExchangeRoute>,
+    /// For each message, the delay that its exchange gives it; 0: none.
+    pub delays_ms: Vec<u64>,
+}
+
+/// Routes messages, and refuses one that a queue would never take.
+pub fn routing(store: &impl Read, namespace: &str, messages: &[Message]) -> Result<Routing, ReadError> {
+    let (namespace, mut store) = (lookup::namespace(store, namespace)?, ReadOnly(store));
+    let mut tx = Tx::begin(&mut store, 0, Budget { rows_max: ROUTING_ROWS_MAX })?;
+    tx.version = OUTBOXES;
+    let (mut walk, mut delays_ms) = (Walk::new(&tx, namespace), Vec::new());
+    let (mut queues, mut copies) = (BTreeMap::<String, Vec<u32>>::new(), 0);
+    for (nth, message) in messages.iter().enumerate() {
+        for (name, id) in walk.targets(&tx, message)?.iter() {
+            if tx.queue(*id)?.settings.retain.latest_per_key
+                && Adapter::of(&mut tx, *id)?.adapt(message).as_ref().unwrap_or(message).key.is_empty()
+            {
+                let problem = format!("required, because {name:?} retains the latest message per key").into();
+                return Err(Refusal::Invalid { field: "key", problem }.into());
+            }
+            queues.entry(name.clone()).or_default().push(nth as u32);
+            copies += 1;
+        }
+        for (found, limit, what) in [
+            (queues.len() as u64, PARTITION_FAN_OUT_MAX, "queues that a partition's transaction reaches"),
+            (copies, ROUTED_COPIES_MAX, "copies of the messages in one transaction"),
+        ] {
+            if found > limit {
+                return Err(Refusal::LimitReached { what, limit }.into());
+            }
+        }
+        delays_ms.push(walk.delay_ms(message).unwrap_or(0));
+    }
+    let routes = queues.into_iter().map(|(queue, numbers)| ExchangeRoute { queue, numbers });
+    Ok(Routing { routes: routes.collect(), delays_ms })
+}
+
+/// Lets a read use the routing of entries, which records the time and nothing else.
+struct ReadOnly<'a, R>(&'a R);
+
+impl<R: Read> Read for ReadOnly<'_, R> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        self.0.get(key)
+    }
+
+    fn first(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
+        self.0.first(from, to)
+    }
+
+    fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
+        self.0.last(from, to)
+    }
+}
+
+impl<R: Read> Store for ReadOnly<'_, R> {
+    fn put(&mut self, _: &[u8], _: Bytes) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    fn delete(&mut self, _: &[u8]) -> Result<(), StoreError> {
+        Ok(())
+    }
+}

@@ -1,0 +1,125 @@
+//! Tests transactions that publish through exchanges from a partition that has none.
+
+use quorate_machine::command::{Tick, Tolerance, Transact};
+use quorate_machine::limits::{PARTITION_FAN_OUT_MAX, SHARED_BYTES_MIN};
+use quorate_machine::message::{Header, Message};
+use quorate_machine::read::{self, ReadError};
+use quorate_machine::reply::{Refusal, Reply};
+use quorate_machine::tables::Table;
+use quorate_terms::routing::{EXCHANGE_HEADER, EXCHANGES};
+
+use super::{Cluster, assigned, batch, bound, partitioned, plain, transact};
+use crate::exchanges::bind;
+use crate::outbox::{delete, set_limit, target};
+
+impl Cluster {
+    /// A transaction with the routes that the partition's leader gets from partition 0.
+    fn routed(&self, at: u32, batches: &[&[Message]]) -> Transact {
+        let found = read::routing(self.store(0), &bound(0), &batches.concat()).expect("they are valid");
+        let publish = batches.iter().map(|messages| batch(EXCHANGES, messages)).collect();
+        Transact { namespace: bound(at), publish, exchange_routes: found.routes, ..Transact::default() }
+    }
+}
+
+fn direct(key: &str, body: &str) -> Message {
+    let headers = vec![Header { name: EXCHANGE_HEADER.into(), value: "amq.direct".into() }];
+    Message { subject: key.into(), body: body.to_owned().into(), headers, ..Message::default() }
+}
+
+/// The queue `small` holds one message. Each queue is bound with its name, and with `both`.
+fn with_two_queues() -> Cluster {
+    let bindings = ["small", "large"].map(|queue| [queue, "both"].map(|key| bind("amq.direct", queue, key)));
+    Cluster::with([target("small", 1), plain("large").into()].into_iter().chain(bindings.concat()))
+}
+
+#[test]
+fn full_queue_behind_an_exchange_delays_only_its_own_copies() {
+    let cluster = &mut with_two_queues();
+    let first = [direct("small", "a"), direct("both", "b")];
+    cluster.ok(1, cluster.routed(1, &[&first, &[direct("large", "c"), direct("small", "d")]]));
+    cluster.ok(1, cluster.routed(1, &[&[direct("large", "e")]]));
+    cluster.drain();
+    assert_eq!(["small", "large"].map(|queue| cluster.bodies(0, queue)), ["a", "bce"]);
+    cluster.define(set_limit("small", 3));
+    assert_eq!((cluster.bodies(0, "small"), cluster.in_transit()), ("abd".into(), 0));
+}
+
+#[test]
+fn unroutable_message_is_refused_or_reported_by_its_transaction() {
+    let cluster = &mut with_two_queues();
+    let mut command =
+        cluster.routed(1, &[&[direct("large", "a")], &[direct("lost", "b"), direct("both", "c")]]);
+    command.publish.insert(0, batch("large", &assigned(0, "z")));
+    assert_eq!(cluster.run(1, command.clone()), Err(Refusal::Unroutable("lost".into())));
+    assert_eq!(cluster.in_transit(), 0);
+    let reply = cluster.ok(1, Transact { tolerance: Tolerance::Unroutable.into(), ..command });
+    assert!(matches!(&reply, Reply::Transacted(done) if done.unroutable == [2]), "{reply:?}");
+    cluster.drain();
+    assert_eq!(cluster.bodies(0, "large"), "zac");
+}
+
+#[test]
+fn deleting_a_queue_discards_its_routed_copies_but_not_messages_that_name_it() {
+    let cluster = &mut with_two_queues();
+    cluster.ok(1, cluster.routed(1, &[&[direct("both", "a")]]));
+    cluster.ok(1, transact(&bound(1), "small", &assigned(0, "b")));
+    cluster.define(delete("small"));
+    assert_eq!((cluster.bodies(0, "large"), cluster.in_transit()), ("a".into(), 1));
+    cluster.define(plain("small"));
+    assert_eq!(cluster.bodies(0, "small"), "b");
+}
+
+#[test]
+fn routed_copy_is_fitted_to_its_queue() {
+    let cluster = &mut with_two_queues();
+    cluster.ok(1, cluster.routed(1, &[&[Message { priority: 3, ..direct("large", "a") }]]));
+    cluster.drain();
+    assert_eq!(cluster.messages(0, "large"), [direct("large", "a")]);
+}
+
+#[test]
+fn widest_fan_out_fits_in_an_entry_and_a_wider_one_is_refused() {
+    let (cluster, message) = (&mut Cluster::new(), [direct("all", "a")]);
+    cluster.0.iter_mut().for_each(|world| world.unchecked = true);
+    let add = |cluster: &mut Cluster, nth| {
+        cluster.ok(0, plain(&format!("q{nth}")));
+        cluster.ok(0, bind("amq.direct", &format!("q{nth}"), "all"));
+    };
+    (0..PARTITION_FAN_OUT_MAX).for_each(|nth| add(cluster, nth));
+    cluster.ok(1, cluster.routed(1, &[&message]));
+    assert_eq!(cluster.in_transit(), PARTITION_FAN_OUT_MAX);
+    add(cluster, PARTITION_FAN_OUT_MAX);
+    let found = read::routing(cluster.store(0), &bound(0), &message);
+    assert!(matches!(found, Err(ReadError::Refused(Refusal::LimitReached { .. }))), "{found:?}");
+}
+
+#[test]
+fn body_that_queues_share_arrives_whole_through_an_exchange() {
+    let cluster = &mut Cluster::with([partitioned(plain("jobs"), 2)]);
+    cluster.define(plain("audit"));
+    ["jobs", "audit"].into_iter().for_each(|queue| cluster.define(bind("amq.fanout", queue, "")));
+    let headers = vec![Header { name: EXCHANGE_HEADER.into(), value: "amq.fanout".into() }];
+    let body = "x".repeat(2 * SHARED_BYTES_MIN);
+    let message = |to| Message {
+        body: body.clone().into(),
+        headers: headers.clone(),
+        partition: Some(to),
+        ..Message::default()
+    };
+    for at in [0, 3] {
+        let command = cluster.routed(at, &[&[message(0), message(1)]]);
+        cluster.ok(at, command);
+    }
+    cluster.drain();
+    assert!(cluster.has_rows(0, &[Table::Link]), "the body is shared");
+    assert!((0..2).all(|at| cluster.messages(at, "jobs") == [message(at), message(at)]));
+    assert!(cluster.bodies(0, "audit") == body.repeat(4));
+    ["jobs", "audit"].into_iter().for_each(|queue| cluster.define(delete(queue)));
+    for at in [0, 1, 3] {
+        cluster.ok(at, Tick {});
+        assert!(
+            !cluster.has_rows(at, &[Table::Body, Table::Link, Table::Pin, Table::Parcel]),
+            "partition {at}"
+        );
+    }
+}
