@@ -61,7 +61,7 @@ typescript_reference() (
     # A copy finds its types here, so the client's own tools need not be installed.
     rm -rf src
     cp -R "$root"/client/typescript/{src,tsconfig.json} .
-    node_modules/.bin/typedoc src/index.ts --name @quorate/client --readme none --disableSources \
+    node_modules/.bin/typedoc src/{index,testing}.ts --name @quorate/client --readme none --disableSources \
         --excludeInternal --excludeExternals --logLevel Warn --out "$book/src/api/typescript"
 )
 

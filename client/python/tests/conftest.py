@@ -3,7 +3,6 @@ import inspect
 import os
 import signal
 from contextlib import contextmanager
-from functools import cached_property
 
 import pytest
 from support import PATIENCE, ROOT
@@ -53,10 +52,6 @@ def tracked(client):
 
 
 class Pausable(Cluster):
-    @cached_property
-    def http(self):
-        return self._process.stdout.readline().split()[-1]
-
     @contextmanager
     def paused(self):
         self._process.send_signal(signal.SIGSTOP)

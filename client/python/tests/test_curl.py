@@ -17,7 +17,7 @@ VALUES = [2**53 + 1, -(10**40), 0.1, 5e-324, 1.7976931348623157e308, 'MÃ¼ller ðŸ
 def curl(quorate_cluster, quorate_namespace):
     def call(path, *arguments):
         joint = "&" if "?" in path else "?"
-        url = f"http://{quorate_cluster.http}/v1/{path}{joint}namespace={quorate_namespace}"
+        url = f"{quorate_cluster.http_url}/v1/{path}{joint}namespace={quorate_namespace}"
         command = ["curl", "-sS", "--fail-with-body", "--noproxy", "*", url, *arguments]
         return json.loads(subprocess.check_output(command, timeout=PATIENCE) or "null")
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { inspect } from 'node:util';
 import { ClosedError, ConfigError, DecodeError, type Handler, type Job, Snooze, text } from '@quorate/client';
-import { cluster, quorate, root, run } from './server';
+import { endpoints, quorate, root, run } from './server';
 import { assertStats, collect, drain, eventually, internal, range, setUp, test, untilStats } from './support';
 
 test('a reason is one line with types and causes', () => {
@@ -95,7 +95,7 @@ test('stored reasons have their cause, and no position', async (t) => {
   await queue.publish(1);
   queue.worker(() => Promise.reject(new TypeError('fetch failed', { cause: new Error('refused') })));
   await untilStats(queue, { parked: 3 });
-  const env = { QUORATE_ENDPOINT: (await cluster()).endpoints };
+  const env = { QUORATE_ENDPOINT: await endpoints() };
   const parked = await run(quorate, ['parked', 'list', queue.name, '--output', 'json'], root, env);
   assert.match(parked, /"TypeError: fetch failed; caused by Error: refused"/);
   assert.match(parked, /"DecodeError: the message cannot be decoded; caused by TypeError: its content type/);

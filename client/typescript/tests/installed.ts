@@ -31,7 +31,7 @@ const COMPARE = `
 export async function checkProject(project: string) {
   const guide = readFileSync(`${root}/../../docs/typescript.md`, 'utf8');
   const examples = Array.from(guide.matchAll(/^```ts\n(.*?)\n```/gms), (match) => match[1]!);
-  assert.equal(examples.length, 7);
+  assert.equal(examples.length, 8);
   assert.ok(examples[0]!.split('\n').length <= 10);
   examples.push(readFileSync(`${root}/examples/order-saga.ts`, 'utf8'));
   const files = new Map([

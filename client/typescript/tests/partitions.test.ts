@@ -1,5 +1,4 @@
 import assert from 'node:assert/strict';
-import { randomUUID } from 'node:crypto';
 import type { TestContext } from 'node:test';
 import {
   ConfigError,
@@ -9,7 +8,7 @@ import {
   type Queue,
   StaleLeaseError,
 } from '@quorate/client';
-import { cluster, quorate, run } from './server';
+import { cluster } from './server';
 import { assertStats, collect, connect, range, test, untilStats } from './support';
 
 /** A key for each partition. */
@@ -17,8 +16,7 @@ const KEYS = ['fay', 'ivan', 'bob', 'anna'];
 
 /** In a new namespace, because the number of partitions also applies to its keys. */
 async function partitioned(t: TestContext) {
-  const namespace = randomUUID();
-  await run(quorate, ['namespace', 'create', namespace, '--endpoint', (await cluster()).endpoints]);
+  const namespace = await (await cluster()).createNamespace();
   const client = await connect(t, { namespace, onWarning: () => undefined });
   const [queue, plain] = [client.queue<number>('orders'), client.queue('plain')];
   await plain.create();

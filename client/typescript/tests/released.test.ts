@@ -5,8 +5,8 @@ import { root } from './server';
 import { internal, test } from './support';
 
 /** A line for each export, base type and member. */
-function* publicApi(): Generator<string> {
-  const entry = `${root}/dist/index.d.ts`;
+function* publicApi(module: string): Generator<string> {
+  const entry = `${root}/dist/${module}.d.ts`;
   const program = ts.createProgram([entry], { noLib: true, types: [] });
   const [checker, printer] = [program.getTypeChecker(), ts.createPrinter({ removeComments: true })];
   const print = (it: ts.Node) =>
@@ -14,7 +14,7 @@ function* publicApi(): Generator<string> {
       .printNode(ts.EmitHint.Unspecified, it, it.getSourceFile())
       .replace(/\s+/g, ' ')
       .replace(/^export (declare )?|;$/g, '');
-  for (const name of Object.keys(internal('index'))) yield `${name}: value`;
+  for (const name of Object.keys(internal(module))) yield `${name}: value`;
   for (const symbol of checker.getExportsOfModule(
     checker.getSymbolAtLocation(program.getSourceFile(entry)!)!,
   )) {
@@ -35,7 +35,8 @@ function* publicApi(): Generator<string> {
 
 // Additions pass, and `QUORATE_GOLDEN=write` records them; nothing removes a line.
 test('the released API is kept', () => {
-  const [path, found] = [`${root}/../../tests/released/typescript-api.txt`, new Set(publicApi())];
+  const path = `${root}/../../tests/released/typescript-api.txt`;
+  const found = new Set([...publicApi('index'), ...publicApi('testing')]);
   const gone = readFileSync(path, 'utf8')
     .split('\n')
     .filter((line) => line && !found.has(line));

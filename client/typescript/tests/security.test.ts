@@ -1,9 +1,12 @@
 import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
+import { createInterface } from 'node:readline';
+import type { TestContext } from 'node:test';
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:tls';
 import { Client, type ClientOptions, UnauthenticatedError } from '@quorate/client';
-import { quorate, root, run, scratch, startCluster } from './server';
+import { quorate, root, run, scratch } from './server';
 import { eventually, test } from './support';
 
 async function list(options: ClientOptions) {
@@ -11,9 +14,22 @@ async function list(options: ClientOptions) {
   return await client.listQueues();
 }
 
-test('TLS with a token, a token file or a password', async (t) => {
-  const { endpoints, folder, child } = await startCluster('--secure');
+/** A `TestCluster` has no TLS. */
+async function startSecure(t: TestContext, folder: string) {
+  const args = ['dev', '--secure', '--nodes', '1', '--port-base', '0', '--data-dir', folder];
+  const env = { ...process.env, RUST_LOG: 'error' };
+  const child = spawn(quorate, args, { cwd: folder, env, stdio: ['ignore', 'pipe', 'inherit'] });
+  process.prependListener('exit', () => child.kill('SIGKILL'));
   t.after(() => child.kill('SIGKILL'));
+  for await (const line of createInterface(child.stdout)) {
+    if (line.startsWith('ready ')) return line.slice('ready '.length);
+  }
+  throw new Error('the server ended before it was ready');
+}
+
+test('TLS with a token, a token file or a password', async (t) => {
+  const folder = scratch();
+  const endpoints = await startSecure(t, folder);
   const [caCert, tokenFile] = [`${folder}/tls/ca.crt`, `${folder}/admin.token`];
   const env = { QUORATE_ENDPOINT: endpoints, QUORATE_CA_CERT: caCert, QUORATE_TOKEN_FILE: tokenFile };
   await run(

@@ -1,10 +1,9 @@
-import { execFile, spawn } from 'node:child_process';
+import { type ChildProcess, execFile } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { Socket } from 'node:net';
-import { createInterface } from 'node:readline';
 import { promisify } from 'node:util';
+import { TestCluster } from '@quorate/client/testing';
 
 export const root = join(__dirname, '../..');
 export const quorate = process.env.QUORATE_BIN ?? 'quorate';
@@ -22,37 +21,11 @@ export function scratch(): string {
   return folder;
 }
 
-/** Starts a server that ends with this process, and does not keep it alive. */
-function spawnServer(args: string[], cwd: string) {
-  const child = spawn(quorate, args, {
-    cwd,
-    stdio: ['ignore', 'pipe', 'inherit'],
-    env: { ...process.env, RUST_LOG: 'error' },
-  });
-  process.prependListener('exit', () => child.kill('SIGKILL'));
-  child.unref();
-  return child;
-}
+export const serverOf = (of: TestCluster) => (of as unknown as { child: ChildProcess }).child;
 
-export async function startCluster(...flags: string[]) {
-  const folder = scratch();
-  const child = spawnServer(
-    ['dev', '--nodes', '1', '--port-base', '0', '--data-dir', folder, ...flags],
-    folder,
-  );
-  let endpoints = '';
-  for await (const line of createInterface(child.stdout)) {
-    if (line.startsWith('ready ')) endpoints = line.slice('ready '.length);
-    const http = /health and metrics at (\S+)/.exec(line)?.[1];
-    if (!http) continue;
-    (child.stdout as Socket).unref();
-    return { endpoints, http, folder, child };
-  }
-  throw new Error('the server ended before it was ready');
-}
-
-let shared: ReturnType<typeof startCluster> | undefined;
-export const cluster = () => (shared ??= startCluster());
+let shared: Promise<TestCluster> | undefined;
+export const cluster = () => (shared ??= TestCluster.start());
+export const endpoints = async () => (await cluster()).endpoints.join();
 
 /** Returns the standard output. Fails unless the program exits by itself, with 0. */
 export async function run(file: string, args: string[], cwd = root, env = {}, timeout = 240_000) {
@@ -62,5 +35,5 @@ export async function run(file: string, args: string[], cwd = root, env = {}, ti
 
 /** Runs Node.js against the shared cluster. */
 export async function node(args: string[], cwd = root) {
-  return run(process.execPath, args, cwd, { QUORATE_ENDPOINT: (await cluster()).endpoints });
+  return run(process.execPath, args, cwd, { QUORATE_ENDPOINT: await endpoints() });
 }

@@ -12,14 +12,14 @@ import {
   SimpleSpanProcessor,
 } from '@opentelemetry/sdk-trace-base';
 import { Client, ConfigError, type Middleware, Park } from '@quorate/client';
-import { cluster, node, root } from './server';
+import { endpoints, node, root } from './server';
 import { assertStats, connect, eventually, setUp, test, untilStats } from './support';
 
 const guide = readFileSync(`${root}/../../docs/typescript.md`, 'utf8');
 const [webServer, traced] = Array.from(guide.matchAll(/^```js\n(.*?)\n```/gms), (match) => match[1]!);
 
 test("the guide's web server finishes its handlers on SIGTERM", async (t) => {
-  const env = { ...process.env, FORCE_COLOR: '0', PORT: '0', QUORATE_ENDPOINT: (await cluster()).endpoints };
+  const env = { ...process.env, FORCE_COLOR: '0', PORT: '0', QUORATE_ENDPOINT: await endpoints() };
   const child = spawn(process.execPath, ['--input-type=module', '-e', webServer!], {
     cwd: root,
     env,

@@ -10,7 +10,7 @@ import {
   UnknownQueueError,
   UnknownSubscriptionError,
 } from '@quorate/client';
-import { cluster, quorate, root, run } from './server';
+import { cluster, endpoints, quorate, root, run } from './server';
 import { assertStats, connect, setUp, test, untilStats } from './support';
 
 test('queues are created, limited, purged and deleted', async (t) => {
@@ -160,7 +160,7 @@ test('limits hold across consumers, for each tenant', async (t) => {
 });
 
 test('QUORATE_NAMESPACE applies unless the options name a namespace or a cluster', async (t) => {
-  const env = { QUORATE_ENDPOINT: (await cluster()).endpoints };
+  const env = { QUORATE_ENDPOINT: await endpoints() };
   await run(quorate, ['namespace', 'create', 'staging'], root, env);
   const program = `
     import { Client } from '@quorate/client';
@@ -177,7 +177,7 @@ test('QUORATE_NAMESPACE applies unless the options name a namespace or a cluster
 });
 
 test('a client that is given the HTTP port says so', async (t) => {
-  const client = await connect(t, { endpoints: `http://${(await cluster()).http}`, timeout: 2000 });
+  const client = await connect(t, { endpoints: (await cluster()).httpUrl, timeout: 2000 });
   await assert.rejects(client.listQueues(), /is it the HTTP port\?/);
 });
 

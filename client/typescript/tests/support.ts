@@ -4,7 +4,7 @@ import { createRequire } from 'node:module';
 import { test as nodeTest, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Client, type ClientOptions, type Queue, type QueueSettings, type Stats } from '@quorate/client';
-import { cluster } from './server';
+import { cluster, serverOf } from './server';
 
 /** Loads a module that the package does not export. */
 export const internal = (name: string) => createRequire(__filename)(`../../dist/${name}.js`);
@@ -75,7 +75,7 @@ export function spyOnCalls(t: TestContext, op: string): () => number[] {
 }
 
 export async function whilePaused(body: () => Promise<void>) {
-  const { child } = await cluster();
+  const child = serverOf(await cluster());
   child.kill('SIGSTOP');
   await body().finally(() => child.kill('SIGCONT'));
 }
