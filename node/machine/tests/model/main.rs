@@ -32,6 +32,7 @@ use proptest::test_runner::{Config, TestRunner};
 use quorate_machine::command::{Batch, Measured, Op, Tick};
 use quorate_machine::limits::{ENTRY_ROWS, ROWS_PER_COPY};
 use quorate_machine::reply::Outcome;
+use quorate_machine::tables::Table;
 use quorate_machine::versions::{EXCHANGES, OUTBOXES};
 use quorate_machine::work::{Kind, Step};
 use quorate_machine::{FORMAT_VERSION, MemoryStore, apply_within, check, digest, read};
@@ -40,6 +41,9 @@ use quorate_model::{compare, view};
 
 /// So many histories are searched for what the search has to meet.
 const CASES_COUNTED: usize = 2000;
+
+/// The key prefix of a sweep for new retention bounds that its entry could not finish.
+const RETENTION_SWEEP: [u8; 2] = [Table::Garbage as u8, 5];
 
 fn cases() -> u32 {
     let given = |name| std::env::var(name).ok().and_then(|cases| cases.parse().ok());
@@ -156,6 +160,8 @@ struct Machine {
     rows_max: u64,
     /// Whether entries leave work to later ones: the budget is small, or an entry has used all of it.
     is_cut: bool,
+    /// It has done what the model cannot follow, which ends the history.
+    is_beyond_model: bool,
     /// An older format version, and the number of entries that still have it.
     upgrade: (u32, usize),
 }
@@ -181,7 +187,14 @@ impl Machine {
 
     fn with(rows_max: u64, upgrade: (u32, usize)) -> Self {
         let is_cut = rows_max < ENTRY_ROWS;
-        Self { store: MemoryStore::new(), replica: MemoryStore::new(), rows_max, is_cut, upgrade }
+        Self {
+            store: MemoryStore::new(),
+            replica: MemoryStore::new(),
+            rows_max,
+            is_cut,
+            is_beyond_model: false,
+            upgrade,
+        }
     }
 
     fn version(&self) -> u32 {
@@ -237,6 +250,12 @@ impl Machine {
     ) -> Result<(), String> {
         let applied = apply_within(&mut self.store, bytes, self.rows_max)
             .map_err(|error| format!("the machine failed: {error}"))?;
+        // The model applies new retention bounds at once. `suite/retain.rs` tests a sweep that takes several
+        // entries.
+        self.is_beyond_model = self.store.rows().any(|(key, _)| key.starts_with(&RETENTION_SWEEP));
+        if self.is_beyond_model {
+            return check::check(&self.store);
+        }
         compare::answers(&applied, expected, naive)?;
         self.is_cut |= applied.rows >= ENTRY_ROWS;
         if self.is_cut {
@@ -333,6 +352,9 @@ fn run(entries: Vec<Entry>, mut machine: Option<Machine>, tally: &mut Tally) -> 
         }
         if let Err(problem) = same {
             return Err(failed(format!("{problem} after {verbs:?}, which did {told:?}")));
+        }
+        if machine.as_ref().is_some_and(|machine| machine.is_beyond_model) {
+            break;
         }
     }
     Ok(())
