@@ -14,6 +14,7 @@ use crate::edge::http::port::Routes;
 use crate::edge::issuer::FetchKeys;
 use crate::random::{Random, SystemRandom};
 use crate::service::traces::Traces;
+use crate::shards::intercept::Interceptor;
 
 /// What a node is made of: everything that is not deterministic.
 #[derive(Clone)]
@@ -42,6 +43,8 @@ pub struct Components {
     pub fetch_keys: Option<FetchKeys>,
     /// The HTTP API and the console. Without them the HTTP port has only health and metrics.
     pub http_api: Option<Routes>,
+    /// Aims faults at commands, in a test cluster.
+    pub interceptor: Option<Arc<dyn Interceptor>>,
 }
 
 impl Components {
@@ -60,6 +63,7 @@ impl Components {
             backups: None,
             fetch_keys: None,
             http_api: None,
+            interceptor: None,
         }
     }
 }

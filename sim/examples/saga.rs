@@ -53,7 +53,7 @@ fn saga(seed: u64, broken: bool) -> Result<(), Failure> {
         .program("auditor", audit);
     for worker in 0..WORKERS {
         let work = move |context| work(context, broken);
-        simulation = simulation.mortal_program(format!("worker {worker}"), 15, work);
+        simulation = simulation.killable_program(format!("worker {worker}"), 15, work);
     }
     simulation.run()
 }

@@ -13,7 +13,6 @@ mod cli;
 #[doc(hidden)]
 pub mod disk;
 mod drills;
-mod explore;
 #[doc(hidden)]
 pub mod faults;
 pub mod history;
@@ -22,6 +21,7 @@ mod plan;
 mod probe;
 mod run;
 mod seed;
+mod shrink;
 mod simulation;
 mod summary;
 mod trace;
@@ -30,11 +30,10 @@ mod workload;
 mod world;
 
 pub use cli::main as cli;
-pub use explore::explore;
 pub use plan::Kind;
 pub use run::{Finished, RunOptions, run};
 pub use seed::Rng;
-pub use simulation::{Context, Failure, Simulation};
+pub use simulation::{Context, Explorer, Failure, Simulation, explore};
 pub use summary::{Counts, Figures, Summary, Verdict};
 pub use violation::{Sort, Violation};
 #[doc(hidden)]

@@ -10,9 +10,10 @@ use crate::harness::pages::{bin, blocks, fenced};
 use crate::harness::root;
 use crate::harness::{Cluster, Command, Running, ports, s, until};
 
-/// All of whose commands are run as they stand there: by `features.rs`, `guide.rs`, `tls.rs`, `http_api/`
-/// and this file.
-const WHOLE: [&str; 11] = [
+/// All of whose commands are run as they stand there: by `features.rs`, `guide.rs`, `tls.rs`, `http_api/`,
+/// `tests/chaos/`, the simulator's `explore.rs` and this file.
+const WHOLE: [&str; 12] = [
+    "docs/chaos.md",
     "docs/http.md",
     "docs/partitions.md",
     "docs/features.md",
@@ -27,7 +28,8 @@ const WHOLE: [&str; 11] = [
 ];
 /// Commands that begin like this are run by `readme.rs` and by the simulator's `sim/tests/suite/commands.rs`.
 /// Those of Kubernetes are compared with the chart by `tests/chart/suite/pages.rs`.
-const BEGINNINGS: [&str; 10] = [
+const BEGINNINGS: [&str; 11] = [
+    "quorate chaos --seeds 20 --worker 'python worker.py' -- python check.py", // as in docs/chaos.md
     "curl http://localhost:7402/v1/",
     "helm ",
     "kubectl ",

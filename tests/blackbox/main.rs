@@ -78,6 +78,7 @@ mod threads;
 mod tls;
 mod traces;
 mod upgrades;
+mod user_chaos;
 mod users;
 mod versions;
 mod watch;

@@ -11,7 +11,7 @@ use super::terminal::is_plain;
 pub(super) const EXAMPLES: &str = "Examples:\n";
 
 /// The verbs as the first help shows them: what one reaches for together stands together.
-const GROUPS: [(&str, &[&str]); 6] = [
+const GROUPS: [(&str, &[&str]); 7] = [
     ("Servers", &["dev", "serve", "tls"]),
     (
         "Messages",
@@ -37,6 +37,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
         ],
     ),
     ("Cluster", &["cluster", "shard", "health", "backup", "inspect", "debug", "bench"]),
+    ("Testing", &["chaos", "test-cluster"]),
     ("Access control", &["login", "user", "token", "grant", "whoami", "can", "audit"]),
     ("Command line", &["context", "completions", "man", "help"]),
 ];
@@ -107,7 +108,7 @@ mod tests {
         let mut verbs =
             command.get_subcommands().map(Command::get_name).chain(["help"]).collect::<BTreeSet<_>>();
         if !cfg!(feature = "node") {
-            verbs.extend(["dev", "serve"]);
+            verbs.extend(["dev", "serve", "chaos", "test-cluster"]);
         }
         assert_eq!(grouped.iter().copied().collect::<BTreeSet<_>>(), verbs);
         assert_eq!(grouped.len(), verbs.len(), "one group each");

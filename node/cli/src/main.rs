@@ -13,6 +13,8 @@ mod audit;
 mod backup;
 mod bench;
 mod build_info;
+#[cfg(feature = "node")]
+mod chaos;
 mod clock;
 mod cluster;
 mod completions;
@@ -119,6 +121,12 @@ enum Cmd {
     /// Run one node of a cluster.
     #[cfg(feature = "node")]
     Serve(Box<server::serve::Args>),
+    /// Run your workers and a test against a temporary cluster, with faults.
+    #[cfg(feature = "node")]
+    Chaos(Box<chaos::Args>),
+    /// Run a temporary cluster that a test fixture controls.
+    #[cfg(feature = "node")]
+    TestCluster(chaos::fixture::Args),
     /// Create, list, show, update, purge and delete queues.
     #[command(
         subcommand,
@@ -408,6 +416,10 @@ async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Dev(args) => Box::pin(server::dev::run(args)).await,
         #[cfg(feature = "node")]
         Cmd::Serve(args) => Box::pin(server::serve::run(*args)).await,
+        #[cfg(feature = "node")]
+        Cmd::Chaos(args) => Box::pin(chaos::run(*args)).await,
+        #[cfg(feature = "node")]
+        Cmd::TestCluster(args) => Box::pin(chaos::fixture::run(args)).await,
         Cmd::Queue(subcommand) => queue::run(subcommand).await,
         Cmd::Sub(subcommand) => sub::run(subcommand).await,
         Cmd::Read(args) => Box::pin(read::run(args)).await,

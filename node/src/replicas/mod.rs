@@ -86,10 +86,12 @@ impl Base {
             time: time.clone(),
             hub: hub.clone(),
             applied,
+            interceptor: parts.interceptor.clone(),
             stop: stop.clone(),
         });
         tasks.push(packer);
-        let shard = Shard { leadership: replica.leadership(), replica: replica.clone(), proposer, time, hub };
+        let (leadership, interceptor) = (replica.leadership(), parts.interceptor.clone());
+        let shard = Shard { leadership, replica: replica.clone(), proposer, time, hub, interceptor };
         self.peer_api.add_replica(replica);
         let samples_rates = parts.http_api.is_some() && config.http.is_enabled;
         let chores = Chores { samples_rates, compact_above_bytes: config.compact_above_bytes };

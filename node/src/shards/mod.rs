@@ -2,6 +2,7 @@
 
 pub mod delivery;
 pub mod error;
+pub mod intercept;
 pub mod proposal;
 mod shard;
 

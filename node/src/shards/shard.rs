@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use super::ShardId;
 use super::delivery::Hub;
 use super::error::{ShardError, Unavailable};
+use super::intercept::{Intercepted, Interceptor};
 use super::proposal::{LeaderTime, Pending, Permit, Proposer, Urgency};
 
 /// How long a request waits where no leader is known: an election takes less, and whoever asks again and
@@ -44,6 +45,7 @@ pub struct Shard {
     pub hub: Arc<Hub>,
     /// Who leads it.
     pub leadership: watch::Receiver<Leadership>,
+    pub(crate) interceptor: Option<Arc<dyn Interceptor>>,
 }
 
 impl Shard {
@@ -117,7 +119,13 @@ impl Shard {
         permit: Permit,
     ) -> Result<Pending, Unavailable> {
         self.await_leader().await?;
-        Ok(self.proposer.submit(command, urgency, permit).await)
+        let intercepted = self.interceptor.as_ref().zip(command.op());
+        let rewrite = match intercepted.map(|(interceptor, op)| interceptor.command(self.state(), op)) {
+            None | Some(Intercepted::Pass) => None,
+            Some(Intercepted::Watch(rewrite)) => Some(rewrite),
+            Some(Intercepted::Answer(answer)) => return Ok(Pending::ready(answer)),
+        };
+        Ok(self.proposer.submit(command, urgency, permit).await.rewritten(rewrite))
     }
 
     /// Why a command would be refused after all that was acknowledged before the call, if that can be told

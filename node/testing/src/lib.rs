@@ -1,5 +1,5 @@
 //! An in-process Quorate cluster for testing applications. It runs real nodes on free ports, with a clock
-//! that the test can advance.
+//! that the test can advance, and faults that it can cause.
 //!
 //! ```
 //! use std::time::Duration;
@@ -30,46 +30,33 @@
 #![warn(missing_docs)]
 
 mod clock;
+mod network;
+mod nodes;
+mod producers;
 
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use quorate_client::Client;
-use quorate_machine::command::{Op, Tick};
-use quorate_node::clock::Clock as _;
-use quorate_node::shards::Shard;
-use quorate_node::{Components, Config, Node, StartError, config};
-use quorate_raft::transport::{Reserved, Tcp};
-use tempfile::TempDir;
+use quorate_node::Components;
 use tokio::runtime::Runtime;
 
-use clock::Movable;
+/// For `quorate chaos`. It is not a stable interface.
+#[doc(hidden)]
+pub use nodes::Nodes;
 
-/// The map of each file in address space, of which a process with many clusters has not enough for the
-/// default; also the most that a test can store.
-const MAP_BYTES_MAX: u64 = 8 << 30;
-/// Nodes get so long for an orderly end. One with clients may need longer, since those may be on the thread
-/// that waits for it; but nobody needs what it would save.
+/// Nodes get so long for an orderly end. Nobody needs what more time would save.
 const END: Duration = Duration::from_millis(100);
 
 /// A temporary cluster. Dropping it stops its nodes and deletes their data.
 ///
 /// The nodes run on their own threads, so a test may block, pause Tokio's time or use a single-threaded
-/// runtime.
+/// runtime. They are named `n1`, `n2` and so on.
 pub struct TestCluster {
     endpoints: Vec<String>,
-    clock: Arc<Movable>,
-    shards: Vec<Shard>,
-    running: Option<Running>,
-}
-
-/// What is taken apart at the end, in this order.
-struct Running {
-    nodes: Vec<Node>,
-    runtime: Runtime,
-    _data: TempDir,
+    nodes: Arc<Nodes>,
+    runtime: Option<Runtime>,
 }
 
 impl TestCluster {
@@ -81,24 +68,17 @@ impl TestCluster {
         Self::of(1).await
     }
 
-    /// Starts a cluster of 1 to 9 nodes. Use several nodes to test leader changes with
-    /// [`Cluster::transfer_leader`](quorate_client::Cluster::transfer_leader).
+    /// Starts a cluster of 1 to 9 nodes. Use three to test leader changes and partitions.
     ///
     /// # Panics
     /// If `nodes` is not between 1 and 9, and in the same cases as [`TestCluster::start`].
     pub async fn of(nodes: usize) -> Self {
         assert!((1..=9).contains(&nodes), "a test cluster must have 1 to 9 nodes");
-        let data = tempfile::tempdir().expect("failed to create a temporary data directory");
-        let runtime = runtime().expect("failed to start the test cluster's runtime");
-        let clock = Arc::new(Movable::default());
-        let starting = runtime.spawn(start(nodes, data.path().to_owned(), clock.clone()));
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+        let runtime = runtime.expect("failed to start the test cluster's runtime");
+        let starting = runtime.spawn(Nodes::start(nodes, Components::system()));
         let nodes = starting.await.expect("node startup panicked").expect("failed to start the nodes");
-        Self {
-            endpoints: nodes.iter().map(|node| format!("http://{}", node.client_addr())).collect(),
-            clock,
-            shards: nodes.iter().map(|node| node.shard().clone()).collect(),
-            running: Some(Running { nodes, runtime, _data: data }),
-        }
+        Self { endpoints: nodes.endpoints(), nodes: Arc::new(nodes), runtime: Some(runtime) }
     }
 
     /// Returns the nodes' client URLs, such as `http://127.0.0.1:40123`. Join them with commas to set
@@ -117,99 +97,82 @@ impl TestCluster {
 
     /// Returns the cluster's current time: the system time plus all [`TestCluster::advance`] offsets.
     pub fn now(&self) -> SystemTime {
-        SystemTime::UNIX_EPOCH + Duration::from_millis(self.clock.now_ms())
+        SystemTime::UNIX_EPOCH + Duration::from_millis(self.nodes.now_ms())
     }
 
     /// Advances the cluster's clock and waits until the cluster has applied the new time. Delays, retries,
     /// leases, sessions, expiry and schedules behave as if that much time had passed. A handler loses its
-    /// lease on a message if the lease ends within `by`.
+    /// lease on a message if the lease ends within `by`. Producers without a session name stay open.
     ///
     /// # Panics
-    /// If the cluster has no leader for 10 s.
+    /// If the cluster has no leader for 20 s.
     pub async fn advance(&self, by: Duration) {
-        self.clock.skip(by);
-        let Some(running) = &self.running else { return };
-        let shards = self.shards.clone();
-        // Where the nodes run: the time of the test's own runtime may be paused.
-        let told = running.runtime.spawn(async move {
-            let told = tokio::time::timeout(Duration::from_secs(10), async {
-                while !tell(&shards).await {
-                    tokio::time::sleep(Duration::from_millis(10)).await;
-                }
-            });
-            told.await.is_ok()
-        });
-        assert!(told.await.unwrap_or(false), "the test cluster had no leader for 10 s");
+        self.run(move |nodes| async move { nodes.advance(by).await }).await;
+    }
+
+    /// Returns the name of the leader, and waits for one if necessary.
+    ///
+    /// # Panics
+    /// If the cluster has no leader for 20 s.
+    pub async fn leader(&self) -> String {
+        Nodes::name(self.run(|nodes| async move { nodes.await_leader().await }).await)
+    }
+
+    /// Kills the leader without warning, waits until another node leads, and restarts it. A single node is
+    /// restarted at once. Returns the name of the killed node.
+    ///
+    /// # Panics
+    /// If the cluster has no leader for 20 s.
+    pub async fn kill_leader(&self) -> String {
+        Nodes::name(self.run(|nodes| async move { nodes.kill_leader().await }).await)
+    }
+
+    /// Separates these nodes from the others until [`TestCluster::heal`]. Clients still reach all nodes. It
+    /// replaces any earlier partition.
+    ///
+    /// # Panics
+    /// If there is no node with one of these names.
+    pub fn partition(&self, nodes: &[&str]) {
+        let apart = nodes.iter().map(|name| self.nodes.find(name).unwrap_or_else(|error| panic!("{error}")));
+        self.nodes.partition(apart.collect());
+    }
+
+    /// Ends a partition.
+    pub fn heal(&self) {
+        self.partition(&[]);
+    }
+
+    /// Ends every lease as if its time had run out. That counts as a failed attempt, so the message returns
+    /// after its backoff. The clock moves by about 100 ms.
+    ///
+    /// # Panics
+    /// If the cluster has no leader for 20 s.
+    pub async fn expire_leases(&self) {
+        self.run(|nodes| async move { nodes.expire_leases().await }).await;
+    }
+
+    /// Works where the nodes run, because the time of the test's own runtime may be paused.
+    async fn run<T: Send + 'static, F>(&self, work: impl FnOnce(Arc<Nodes>) -> F) -> T
+    where
+        F: Future<Output = io::Result<T>> + Send + 'static,
+    {
+        let runtime = self.runtime.as_ref().expect("it runs until it is dropped");
+        let done = runtime.spawn(work(Arc::clone(&self.nodes))).await.expect("the test cluster panicked");
+        done.unwrap_or_else(|error| panic!("{error}"))
     }
 }
 
 impl Drop for TestCluster {
     fn drop(&mut self) {
-        self.shards.clear();
-        let Some(Running { nodes, runtime, _data: data }) = self.running.take() else { return };
-        let (ended, end) = std::sync::mpsc::sync_channel(1);
+        let Some(runtime) = self.runtime.take() else { return };
+        let ((ended, end), nodes) = (std::sync::mpsc::sync_channel(1), Arc::clone(&self.nodes));
         runtime.spawn(async move {
-            futures::future::join_all(nodes.into_iter().map(Node::shutdown)).await;
+            nodes.stop().await;
+            drop(nodes);
             let _ = ended.send(()); // nobody may be waiting any more
         });
         let _ = end.recv_timeout(END); // what is left goes with the runtime
         runtime.shutdown_background();
-        drop(data);
+        self.nodes.delete_data();
     }
-}
-
-/// Stamps the time into the log. False if there is no leader.
-async fn tell(shards: &[Shard]) -> bool {
-    for shard in shards.iter().filter(|shard| shard.check_leader().is_ok()) {
-        if matches!(shard.proposer.propose(Op::Tick(Tick {})).await, Ok(Ok(_))) {
-            return true;
-        }
-    }
-    false
-}
-
-fn runtime() -> io::Result<Runtime> {
-    tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()
-}
-
-async fn start(count: usize, dir: std::path::PathBuf, clock: Arc<Movable>) -> Result<Vec<Node>, StartError> {
-    let ports = Reserved::new(Arc::new(Tcp));
-    let mut configs = Vec::with_capacity(count);
-    for number in 1..=count {
-        configs.push(
-            configure(&format!("n{number}"), &dir, &ports).await.map_err(|source| StartError::Listen {
-                addr: "127.0.0.1:0".into(),
-                what: "clients",
-                source,
-            })?,
-        );
-    }
-    let bootstrap: Vec<_> = configs.iter().map(|c| (c.name.clone(), c.peer_addr.clone())).collect();
-    let parts = Components {
-        clock,
-        transport: Arc::new(ports),
-        // The process is the test's: a store that fails fails the calls that need it.
-        on_fatal: Arc::new(|error| eprintln!("test cluster storage failed: {error}")),
-        ..Components::system()
-    };
-    let starting = configs.into_iter().map(|mut config| {
-        config.bootstrap.clone_from(&bootstrap);
-        Node::start(config, parts.clone())
-    });
-    let nodes = futures::future::try_join_all(starting).await?;
-    for node in &nodes {
-        let mut leadership = node.shard().leadership.clone();
-        let _ = leadership.wait_for(|now| now.leader.is_some()).await; // ends only with the node
-    }
-    Ok(nodes)
-}
-
-async fn configure(name: &str, dir: &Path, ports: &Reserved) -> io::Result<Config> {
-    let mut config = Config::new(name, dir.join(name));
-    config.client_addr = ports.reserve().await?.to_string();
-    config.peer_addr = ports.reserve().await?.to_string();
-    config.http_addr = ports.reserve().await?.to_string();
-    config.map_bytes_max = MAP_BYTES_MAX;
-    config.disk_reserve_bytes = config::DISK_RESERVE_BYTES_MIN;
-    Ok(config)
 }

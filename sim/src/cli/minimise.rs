@@ -1,11 +1,8 @@
 //! `quorate-sim minimise`: shrinks a failing simulation to the fewest faults and shortest time that still
 //! fail.
 //!
-//! It removes ever smaller groups of faults, as in delta debugging (Zeller, Hildebrandt: "Simplifying and
-//! isolating failure-inducing input", 2002). Each fault has its own random number generator, so removing one
-//! does not change the others.
+//! Each fault has its own random number generator, so removing one does not change the others.
 
-use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -14,6 +11,7 @@ use quorate_simpoint::Bug;
 
 use super::process::{self, Concluded, Task};
 use crate::plan::{Plan, Profile};
+use crate::shrink::shrink;
 use crate::summary::Verdict;
 
 /// Finds a smaller run that fails like a seed does.
@@ -67,8 +65,11 @@ fn smallest(args: &Args) -> std::io::Result<ExitCode> {
     let check = first.summary.check.clone();
     let mut search = Search { base, verdict: first.summary.verdict, check, runs: 1 };
     let faults = Plan::new(args.seed, args.seconds, &args.profile).faults.len();
-    let kept = search.faults((0..faults).collect())?;
-    search.base.without = (0..faults).filter(|number| !kept.contains(number)).collect();
+    let others = |kept: &[usize]| (0..faults).filter(|number| !kept.contains(number)).collect();
+    let kept = shrink((0..faults).collect(), |fewer| {
+        search.fails(&Task { without: others(fewer), ..search.base.clone() }).map(|it| it.is_some())
+    })?;
+    search.base.without = others(&kept);
     if search.fails(&Task { calm: true, ..search.base.clone() })?.is_some() {
         search.base.calm = true;
     }
@@ -90,24 +91,5 @@ impl Search {
         let concluded = process::one(task.clone())?;
         let same = concluded.summary.verdict == self.verdict && concluded.summary.check == self.check;
         Ok(same.then_some(concluded))
-    }
-
-    /// The smallest part of `kept` that was found to fail.
-    fn faults(&mut self, mut kept: BTreeSet<usize>) -> std::io::Result<BTreeSet<usize>> {
-        let all = kept.clone();
-        let mut part = kept.len().div_ceil(2);
-        while part > 0 && !kept.is_empty() {
-            let mut left_out = false;
-            for chunk in kept.iter().copied().collect::<Vec<_>>().chunks(part) {
-                let fewer: BTreeSet<usize> = kept.iter().copied().filter(|n| !chunk.contains(n)).collect();
-                let without = all.difference(&fewer).copied().collect();
-                if self.fails(&Task { without, ..self.base.clone() })?.is_some() {
-                    kept = fewer;
-                    left_out = true;
-                }
-            }
-            part = if left_out { part.min(kept.len()) } else { part / 2 };
-        }
-        Ok(kept)
     }
 }

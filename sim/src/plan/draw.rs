@@ -93,7 +93,7 @@ pub(super) fn fault(
             let least = ms(rng, 1, 300);
             Fault::Slow { whom: whom(rng, nodes), latency: (least, least + ms(rng, 1, 1000)) }
         }
-        Kind::Spread => Fault::Spread { greatest: ms(rng, 5, 500) },
+        Kind::UnevenLatency => Fault::Spread { greatest: ms(rng, 5, 500) },
         Kind::Partition => Fault::Partition(shape(rng, nodes, target)),
         Kind::Flap => Fault::Flap { shape: shape(rng, nodes, target), every: ms(rng, 20, 2000) },
         Kind::Hold => Fault::Hold(rng.percent(70).then(|| whom(rng, nodes))),
@@ -111,28 +111,28 @@ pub(super) fn fault(
         Kind::HandOver => Fault::HandOver { every: ms(rng, 100, 4000) },
         Kind::Snapshots => Fault::Snapshots { every: ms(rng, 10, 1000) },
         Kind::FailSync => Fault::FailSync(whom(rng, nodes)),
-        Kind::Full => Fault::Full(whom(rng, nodes)),
+        Kind::FullDisk => Fault::Full(whom(rng, nodes)),
         Kind::SlowDisk => {
             let least = ms(rng, 5, 5000);
             // What begins on the slow disk has to be over when the healed nodes are to agree.
             Fault::SlowDisk { whom: whom(rng, nodes), latency: (least, least + ms(rng, 1, 10_000)) }
         }
-        Kind::AtRest => at_rest(rng, *rng.clone().pick(damageable)),
-        Kind::Rot => Fault::Rot {
+        Kind::DamageAtRest => at_rest(rng, *rng.clone().pick(damageable)),
+        Kind::BitRot => Fault::Rot {
             node: *rng.pick(damageable),
             victim: *rng.pick(&[Victim::Log, Victim::State]),
             bits: rng.magnitude(1, 64) as u32,
         },
-        Kind::Lies => lost_writes(rng, damageable),
+        Kind::LostWrites => lost_writes(rng, damageable),
         Kind::LogStalls => Fault::LogStalls { whom: whom(rng, nodes), loss: power_loss(rng) },
         Kind::Remove => Fault::Remove { whom: whom(rng, nodes), dead: rng.percent(50).then(|| loss(rng)) },
         Kind::Upgrade => Fault::Upgrade { apart: ms(rng, 50, 2000) },
-        Kind::Scarce => {
+        Kind::LowDiskSpace => {
             let about = rng.magnitude(1 << 10, 8 << 20);
             Fault::Scarce { left: (0..nodes).map(|_| about * rng.between(50, 150) / 100).collect() }
         }
         Kind::Hang => Fault::Hang(whom(rng, nodes)),
-        Kind::Gone => Fault::Gone { node: *rng.pick(damageable) },
+        Kind::DeletedDirectory => Fault::Gone { node: *rng.pick(damageable) },
         Kind::CrashInstalling => Fault::CrashInstalling {
             whom: whom(rng, nodes),
             away: ms(rng, 200, 5000),
@@ -141,7 +141,9 @@ pub(super) fn fault(
         },
         Kind::Depose => Fault::Depose { loss: loss(rng) },
         Kind::PauseClient => Fault::PauseClient { nth: rng.below(64) },
-        Kind::Move => Fault::Move { whom: rng.percent(50).then(|| whom(rng, nodes)), loss: power_loss(rng) },
+        Kind::ChangeAddress => {
+            Fault::Move { whom: rng.percent(50).then(|| whom(rng, nodes)), loss: power_loss(rng) }
+        }
         Kind::LostDisk => {
             Fault::LostDisk { node: *rng.pick(damageable), behind: ms(rng, 50, 3000), loss: loss(rng) }
         }

@@ -153,6 +153,7 @@ pub enum Kind {
     /// The links of a host are slow.
     Slow,
     /// Messages overtake one another across connections.
+    #[deprecated = "use `Kind::UnevenLatency`"]
     Spread,
     /// Some hosts do not see some others.
     Partition,
@@ -179,14 +180,18 @@ pub enum Kind {
     /// A sync fails.
     FailSync,
     /// A disk is full.
+    #[deprecated = "use `Kind::FullDisk`"]
     Full,
     /// A disk is slow.
     SlowDisk,
     /// Files are damaged or cut short while their node is down.
+    #[deprecated = "use `Kind::DamageAtRest`"]
     AtRest,
     /// Bits flip in files that are in use.
+    #[deprecated = "use `Kind::BitRot`"]
     Rot,
     /// A disk loses writes, or puts them elsewhere.
+    #[deprecated = "use `Kind::LostWrites`"]
     Lies,
     /// A disk is replaced by an empty one.
     LostDisk,
@@ -199,17 +204,41 @@ pub enum Kind {
     /// Nodes get the next program, one after the other.
     Upgrade,
     /// Disks have little room left, each another amount, and writes are cut short.
+    #[deprecated = "use `Kind::LowDiskSpace`"]
     Scarce,
     /// A disk does not answer for a long time, while its node goes on.
     Hang,
     /// A data directory is removed while it is in use.
+    #[deprecated = "use `Kind::DeletedDirectory`"]
     Gone,
     /// A node dies again and again while it installs a snapshot.
     CrashInstalling,
     /// A client's process does nothing for a while.
     PauseClient,
     /// Nodes come back under other addresses.
+    #[deprecated = "use `Kind::ChangeAddress`"]
     Move,
+}
+
+// Renaming the variants would break programs that import them.
+#[expect(deprecated, non_upper_case_globals)]
+impl Kind {
+    /// Messages overtake one another across connections.
+    pub const UnevenLatency: Self = Self::Spread;
+    /// A disk is full.
+    pub const FullDisk: Self = Self::Full;
+    /// Files are damaged or cut short while their node is down.
+    pub const DamageAtRest: Self = Self::AtRest;
+    /// Bits flip in files that are in use.
+    pub const BitRot: Self = Self::Rot;
+    /// A disk loses writes, or puts them elsewhere.
+    pub const LostWrites: Self = Self::Lies;
+    /// Disks have little room left, each another amount, and writes are cut short.
+    pub const LowDiskSpace: Self = Self::Scarce;
+    /// A data directory is removed while it is in use.
+    pub const DeletedDirectory: Self = Self::Gone;
+    /// Nodes come back under other addresses.
+    pub const ChangeAddress: Self = Self::Move;
 }
 
 impl Kind {
@@ -217,7 +246,7 @@ impl Kind {
     pub(crate) const ALL: [Kind; 31] = [
         Kind::Loss,
         Kind::Slow,
-        Kind::Spread,
+        Kind::UnevenLatency,
         Kind::Partition,
         Kind::Flap,
         Kind::Hold,
@@ -230,29 +259,29 @@ impl Kind {
         Kind::HandOver,
         Kind::Snapshots,
         Kind::FailSync,
-        Kind::Full,
+        Kind::FullDisk,
         Kind::SlowDisk,
-        Kind::AtRest,
-        Kind::Rot,
-        Kind::Lies,
+        Kind::DamageAtRest,
+        Kind::BitRot,
+        Kind::LostWrites,
         Kind::LostDisk,
         Kind::Depose,
         Kind::LogStalls,
         Kind::Remove,
         Kind::Upgrade,
-        Kind::Scarce,
+        Kind::LowDiskSpace,
         Kind::Hang,
-        Kind::Gone,
+        Kind::DeletedDirectory,
         Kind::CrashInstalling,
         Kind::PauseClient,
-        Kind::Move,
+        Kind::ChangeAddress,
     ];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
             Kind::Loss => "loss",
             Kind::Slow => "slow",
-            Kind::Spread => "spread",
+            Kind::UnevenLatency => "spread",
             Kind::Partition => "partition",
             Kind::Flap => "flap",
             Kind::Hold => "hold",
@@ -265,28 +294,31 @@ impl Kind {
             Kind::HandOver => "hand-over",
             Kind::Snapshots => "snapshots",
             Kind::FailSync => "fail-sync",
-            Kind::Full => "full",
+            Kind::FullDisk => "full",
             Kind::SlowDisk => "slow-disk",
-            Kind::AtRest => "damage-at-rest",
-            Kind::Rot => "rot",
-            Kind::Lies => "lies",
+            Kind::DamageAtRest => "damage-at-rest",
+            Kind::BitRot => "rot",
+            Kind::LostWrites => "lies",
             Kind::LostDisk => "lost-disk",
             Kind::Depose => "depose",
             Kind::LogStalls => "log-stalls",
             Kind::Remove => "remove",
             Kind::Upgrade => "upgrade",
-            Kind::Scarce => "scarce",
+            Kind::LowDiskSpace => "scarce",
             Kind::Hang => "hang",
-            Kind::Gone => "gone",
+            Kind::DeletedDirectory => "gone",
             Kind::CrashInstalling => "crash-installing",
             Kind::PauseClient => "pause-client",
-            Kind::Move => "move",
+            Kind::ChangeAddress => "move",
         }
     }
 
     /// Whether it takes from a node what that has promised to remember.
     pub(crate) fn damages(self) -> bool {
-        matches!(self, Kind::AtRest | Kind::Rot | Kind::Lies | Kind::LostDisk | Kind::Gone)
+        matches!(
+            self,
+            Kind::DamageAtRest | Kind::BitRot | Kind::LostWrites | Kind::LostDisk | Kind::DeletedDirectory
+        )
     }
 }
 
@@ -295,7 +327,7 @@ impl Fault {
         match self {
             Fault::Loss { .. } => Kind::Loss,
             Fault::Slow { .. } => Kind::Slow,
-            Fault::Spread { .. } => Kind::Spread,
+            Fault::Spread { .. } => Kind::UnevenLatency,
             Fault::Partition(_) => Kind::Partition,
             Fault::Flap { .. } => Kind::Flap,
             Fault::Hold(_) => Kind::Hold,
@@ -308,22 +340,22 @@ impl Fault {
             Fault::HandOver { .. } => Kind::HandOver,
             Fault::Snapshots { .. } => Kind::Snapshots,
             Fault::FailSync(_) => Kind::FailSync,
-            Fault::Full(_) => Kind::Full,
+            Fault::Full(_) => Kind::FullDisk,
             Fault::SlowDisk { .. } => Kind::SlowDisk,
-            Fault::AtRest { .. } => Kind::AtRest,
-            Fault::Rot { .. } => Kind::Rot,
-            Fault::Lies { .. } => Kind::Lies,
+            Fault::AtRest { .. } => Kind::DamageAtRest,
+            Fault::Rot { .. } => Kind::BitRot,
+            Fault::Lies { .. } => Kind::LostWrites,
             Fault::LostDisk { .. } => Kind::LostDisk,
             Fault::Depose { .. } => Kind::Depose,
             Fault::LogStalls { .. } => Kind::LogStalls,
             Fault::Remove { .. } => Kind::Remove,
             Fault::Upgrade { .. } => Kind::Upgrade,
-            Fault::Scarce { .. } => Kind::Scarce,
+            Fault::Scarce { .. } => Kind::LowDiskSpace,
             Fault::Hang(_) => Kind::Hang,
-            Fault::Gone { .. } => Kind::Gone,
+            Fault::Gone { .. } => Kind::DeletedDirectory,
             Fault::CrashInstalling { .. } => Kind::CrashInstalling,
             Fault::PauseClient { .. } => Kind::PauseClient,
-            Fault::Move { .. } => Kind::Move,
+            Fault::Move { .. } => Kind::ChangeAddress,
         }
     }
 

@@ -207,7 +207,7 @@ impl Plan {
             unanswered_bytes_max: self.unanswered_bytes_max,
             rejoin: self.rejoin,
             pods: self.pods,
-            nodes_move: self.kinds.contains(&Kind::Move),
+            nodes_move: self.kinds.contains(&Kind::ChangeAddress),
             program: Versions {
                 reads_to: self.first_version(),
                 writes: self.first_version(),

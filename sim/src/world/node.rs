@@ -430,6 +430,7 @@ impl NodeHost {
                 on_fatal_gate.abort();
             }),
             traces: None,
+            interceptor: None,
             first_backup: self
                 .backup
                 .borrow()

@@ -22,10 +22,15 @@ pub fn conclude(run: impl FnOnce(&Path) -> Result<String, String>) -> ExitCode {
     if result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
+/// Runs a scenario in a child process.
+pub fn scenario_output(scenario: &str) -> Output {
+    let program = std::env::current_exe().expect("this program has a path");
+    Command::new(program).env(SCENARIO, scenario).output().expect("it runs")
+}
+
 /// Runs a scenario that must pass in a child process, and returns its output.
 pub fn run_scenario(scenario: &str) -> String {
-    let program = std::env::current_exe().expect("this program has a path");
-    let output = Command::new(program).env(SCENARIO, scenario).output().expect("it runs");
+    let output = scenario_output(scenario);
     assert!(output.status.success(), "{SCENARIO}='{scenario}' {}: {}", output.status, text(&output));
     String::from_utf8_lossy(&output.stdout).into_owned()
 }

@@ -4,6 +4,7 @@
 mod child;
 mod commands;
 mod drills;
+mod explore;
 mod faults;
 mod mutants;
 mod torn;
@@ -17,6 +18,9 @@ quorate_sim::interpose!();
 fn main() -> ExitCode {
     if let Some(scenario) = child::scenario() {
         let words: Vec<&str> = scenario.split(' ').collect();
+        if let ["explore", case] = words[..] {
+            return explore::run(case);
+        }
         return child::conclude(|dir| match words[..] {
             ["workload", seed] => workload::run(seed, dir),
             ["worker", case] => workers::run(case),
@@ -26,6 +30,7 @@ fn main() -> ExitCode {
     let tests = [
         commands::tests,
         drills::tests,
+        explore::tests,
         faults::tests,
         mutants::tests,
         torn::tests,

@@ -42,7 +42,7 @@ pub use namespaces::{NamespaceInfo, namespace, namespaces};
 pub use numbers::numbers_after_loss;
 pub use peek::{Peeked, State, peek, peek_where};
 pub use producers::{ProducerInfo, producers, receipt};
-pub use queues::{QueueInfo, SubInfo, queue, queues, subs};
+pub use queues::{QueueInfo, SubInfo, queue, queue_names, queues, subs};
 pub use routing::{Routing, routing};
 pub use stat::{Counts, Stat, stat};
 pub use status::{Finished, Status, status, sub_options};

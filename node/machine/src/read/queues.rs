@@ -11,7 +11,7 @@ use crate::names::Name;
 use crate::store::{Read, StoreError};
 use crate::subs::forward;
 use crate::tables::row::{self, Queue, Sub};
-use crate::tables::{Key, QueueId, key};
+use crate::tables::{Key, QueueId, Table, key};
 
 /// A queue, as listed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,6 +91,28 @@ pub(super) fn page<T>(
         from = Key::read(&key)?.next();
     }
     Ok((found, false))
+}
+
+/// The names of a lease's namespace and queue, unless they are deleted. It searches all of them.
+pub fn queue_names(
+    store: &impl Read,
+    namespace: u32,
+    queue: u64,
+) -> Result<Option<(String, String)>, StoreError> {
+    let find = |all: Key, is_it: &dyn Fn(&[u8]) -> bool| {
+        let mut from = all.clone();
+        while let Some((key, value)) = store.first(&from, &all.end())? {
+            if is_it(&value) {
+                return Ok(Some(String::from_utf8_lossy(&key[all.len()..]).into_owned()));
+            }
+            from = Key::read(&key)?.next();
+        }
+        Ok::<_, StoreError>(None)
+    };
+    let name =
+        find(key::queue_names(namespace), &|value| row::to_queue_name(value).is_ok_and(|it| it.0 == queue))?;
+    let space = find(key::all(Table::NamespaceName), &|value| value == namespace.to_be_bytes())?;
+    Ok(name.map(|name| (space.unwrap_or_else(|| Name::DEFAULT.as_str().into()), name)))
 }
 
 /// One queue. Refused if it does not exist.

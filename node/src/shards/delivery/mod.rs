@@ -18,6 +18,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use crate::shards::intercept::Interceptor;
 use crate::shards::proposal::{LeaderTime, Proposer};
 
 pub use hub::{Hub, Notification};
@@ -37,13 +38,15 @@ pub struct Parts {
     pub hub: Arc<Hub>,
     /// What was applied.
     pub applied: mpsc::UnboundedReceiver<Applied>,
+    /// Watches the effects, in a test cluster.
+    pub interceptor: Option<Arc<dyn Interceptor>>,
     /// Ends the shell.
     pub stop: CancellationToken,
 }
 
 /// Starts the shell's tasks; they end when `stop` is cancelled.
 pub fn start(parts: Parts) -> Vec<JoinHandle<()>> {
-    let Parts { replica, proposer, time, hub, applied, stop } = parts;
+    let Parts { replica, proposer, time, hub, applied, interceptor, stop } = parts;
     let (due, next_deadline) = watch::channel(None);
     let until_stopped = |task: futures::future::BoxFuture<'static, ()>| {
         let stop = stop.clone();
@@ -56,7 +59,7 @@ pub fn start(parts: Parts) -> Vec<JoinHandle<()>> {
         })
     };
     vec![
-        until_stopped(Box::pin(dispatch(hub.clone(), applied, replica.clone(), due))),
+        until_stopped(Box::pin(dispatch(hub.clone(), applied, replica.clone(), due, interceptor))),
         until_stopped(Box::pin(ticker::run(replica.clone(), proposer.clone(), time.clone(), next_deadline))),
         until_stopped(Box::pin(async move { time.follow().await })),
         until_stopped(Box::pin(sessions::run(replica, proposer, hub))),
@@ -69,6 +72,7 @@ async fn dispatch(
     mut applied: mpsc::UnboundedReceiver<Applied>,
     replica: Replica,
     due: watch::Sender<Option<u64>>,
+    interceptor: Option<Arc<dyn Interceptor>>,
 ) {
     let stored = quorate_machine::read::next_deadline(&replica.state().read());
     due.send_replace(stored.unwrap_or_default());
@@ -83,6 +87,9 @@ async fn dispatch(
             tokio::time::sleep(LATE).await;
         }
         let leading = leadership.borrow().mine;
+        if let Some(interceptor) = interceptor.as_ref().filter(|_| leading) {
+            interceptor.effects(replica.state(), &entry.effects);
+        }
         entry.queues.into_iter().for_each(|queue| hub.queue_watches.tell(queue));
         for effect in entry.effects {
             hub.tell(effect, leading);

@@ -22,6 +22,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use super::intercept::Rewrite;
 use gather::{Asker, Gathering, Waiting};
 
 pub use gather::{Answer, Hold, Permit, Urgency};
@@ -77,7 +78,7 @@ impl Proposer {
         let held = Holding::new(Component::Waiting, command.bytes());
         let asker = Asker { answer, _permit: permit };
         let _ = self.queue.send(Waiting { command, urgency, asker, _held: held }).await;
-        Pending { receiver, deadline: tokio::time::Instant::now() + self.answer_timeout }
+        Pending { receiver, deadline: tokio::time::Instant::now() + self.answer_timeout, rewrite: None }
     }
 
     /// Submits a command of the node itself and waits for its answer.
@@ -93,14 +94,28 @@ impl Proposer {
 pub struct Pending {
     receiver: oneshot::Receiver<Answer>,
     deadline: tokio::time::Instant,
+    rewrite: Option<Rewrite>,
 }
 
 impl Pending {
+    pub(super) fn ready(answer: Answer) -> Self {
+        let (sender, receiver) = oneshot::channel();
+        drop(sender.send(answer));
+        Self { receiver, deadline: tokio::time::Instant::now(), rewrite: None }
+    }
+
+    pub(super) fn rewritten(self, rewrite: Option<Rewrite>) -> Self {
+        Self { rewrite, ..self }
+    }
+
     /// The answer; [`NotDone::Unknown`] if it does not come in time, since the entry may still be committed.
     pub async fn answer(self) -> Answer {
         match tokio::time::timeout_at(self.deadline, self.receiver).await {
             Ok(Ok(_)) if buggify("node/proposal/lose_answer") => Err(NotDone::Unknown),
-            Ok(Ok(answer)) => answer,
+            Ok(Ok(answer)) => match self.rewrite {
+                Some(rewrite) => rewrite(answer),
+                None => answer,
+            },
             Ok(Err(_)) => Err(NotDone::NotLeader { leader: None }), // dropped before it was proposed
             Err(_) => Err(NotDone::Unknown),
         }

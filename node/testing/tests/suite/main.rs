@@ -2,6 +2,7 @@
 
 mod cluster;
 mod consumers;
+mod faults;
 mod partitioned;
 mod reservation;
 mod schedules;

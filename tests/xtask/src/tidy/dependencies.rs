@@ -198,7 +198,10 @@ fn only_the_simulator_intercepts_system_calls() {
     assert_none(&linking, "only sim/ simulates hosts and answers system calls");
     assert!(links(&"sim".to_owned()), "the rule sees what it is about");
     assert_none(
-        &uses(&["interpose!"], &["sim/src/main.rs", "sim/src/interpose/mod.rs", "sim/examples/"]),
+        &uses(
+            &["interpose!"],
+            &["sim/src/main.rs", "sim/src/interpose/mod.rs", "sim/examples/", "sim/template/"],
+        ),
         "only a binary says `interpose!`: a library must not change the clock of whoever links it",
     );
 }

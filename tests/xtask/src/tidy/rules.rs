@@ -71,8 +71,12 @@ fn nondeterministic_apis_are_confined_to_allowed_files() {
     );
     // The simulator's commands run simulations in processes of their own: they count the cores, and sleep
     // while they wait.
-    let waiting =
-        ["sim/src/cli/mutants.rs", "sim/src/cli/process.rs", "sim/src/cli/sweep.rs", "sim/src/explore.rs"];
+    let waiting = [
+        "sim/src/cli/mutants.rs",
+        "sim/src/cli/process.rs",
+        "sim/src/cli/sweep.rs",
+        "sim/src/simulation/explore.rs",
+    ];
     // A dropped delivery only asks whether its own code is unwinding.
     let unwinding = ["client/src/consumer/held.rs"];
     assert_none(
@@ -88,7 +92,13 @@ fn nondeterministic_apis_are_confined_to_allowed_files() {
         &uses(
             &["TcpListener::bind", "TcpStream::connect"],
             // Those of the simulator are turmoil's: they stand in for the network.
-            &["node/raft/src/transport.rs", "client/src/connect.rs", "sim/src/world/"],
+            // The gateway of a chaos test keeps its port while its runtime is replaced.
+            &[
+                "node/raft/src/transport.rs",
+                "client/src/connect.rs",
+                "sim/src/world/",
+                "node/cli/src/chaos/gateway.rs",
+            ],
         ),
         "take the injected Transport or Connector, which a simulation replaces",
     );

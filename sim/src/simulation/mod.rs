@@ -1,22 +1,28 @@
 //! The public API for testing an application against a simulated cluster.
 
-use std::cell::RefCell;
+mod context;
+mod explore;
+mod record;
+
+use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_client::Client;
-
 use crate::check::Checker;
 use crate::faults::Faults;
-use crate::history::History;
 use crate::interpose;
 use crate::plan::{Kind, Plan};
 use crate::probe::{Origin, Points};
 use crate::seed::Rng;
 use crate::violation::Violation;
-use crate::world::{ClientHost, World};
+use crate::world::World;
+use context::CrashPoints;
+use record::Record;
+
+pub use context::Context;
+pub use explore::{Explorer, explore};
 
 /// A simulated cluster and the client programs that run against it.
 ///
@@ -29,7 +35,9 @@ pub struct Simulation {
     kinds: Vec<Kind>,
     faults_for: Duration,
     limit: Duration,
+    crash_percent: u64,
     programs: Vec<Program>,
+    checks: Vec<Box<dyn FnOnce() -> Result<(), String>>>,
 }
 
 type Work = Rc<dyn Fn(Context) -> std::pin::Pin<Box<dyn Future<Output = Result<(), String>>>>>;
@@ -38,6 +46,8 @@ struct Program {
     name: String,
     work: Work,
     kills_percent: u64,
+    /// The run does not wait for it.
+    is_worker: bool,
 }
 
 /// How a program of a simulation has ended.
@@ -81,36 +91,10 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// Gives a client program access to the cluster, simulated time and seeded randomness.
-#[derive(Clone)]
-pub struct Context {
-    host: Rc<ClientHost>,
-    rng: Rc<RefCell<Rng>>,
-}
-
-impl Context {
-    /// Creates a client whose calls time out after `timeout`.
-    ///
-    /// # Errors
-    /// [`quorate_client::Error::Config`] if the timeout is zero.
-    pub fn client(&self, timeout: Duration) -> Result<Client, quorate_client::Error> {
-        self.host.connect(timeout)
-    }
-
-    /// Returns how many times the program has started, including this time. A killed program restarts from
-    /// the beginning, and only state kept outside the simulation survives.
-    pub fn life(&self) -> u32 {
-        self.host.lives()
-    }
-
-    /// Returns the simulated time since the start of the run.
-    pub fn now(&self) -> Duration {
-        interpose::elapsed()
-    }
-
-    /// Returns a seeded random number in `0..below`, or 0 if `below` is 0.
-    pub fn choose(&self, below: u64) -> u64 {
-        self.rng.borrow_mut().below(below.max(1))
+impl Failure {
+    /// The guarantee that Quorate itself violated, if that is the failure.
+    pub fn violation(&self) -> Option<&Violation> {
+        if let Self::Promise(violation) = self { Some(violation) } else { None }
     }
 }
 
@@ -123,7 +107,9 @@ impl Simulation {
             kinds: Vec::new(),
             faults_for: Duration::from_secs(20),
             limit: Duration::from_secs(300),
+            crash_percent: 20,
             programs: Vec::new(),
+            checks: Vec::new(),
         }
     }
 
@@ -149,6 +135,46 @@ impl Simulation {
         self
     }
 
+    /// Sets the chance that a program is killed at a [crash point](Context::crash_point) during the fault
+    /// period. The default is 20.
+    #[must_use]
+    pub fn crash_percent(mut self, percent: u64) -> Self {
+        self.crash_percent = percent;
+        self
+    }
+
+    /// Adds a check that runs after all programs have finished. If it returns an error, the simulation fails.
+    #[must_use]
+    pub fn check<E: fmt::Display>(mut self, check: impl FnOnce() -> Result<(), E> + 'static) -> Self {
+        self.checks.push(Box::new(|| check().map_err(|e| e.to_string())));
+        self
+    }
+
+    /// Like [`program`](Simulation::program), but the simulation does not wait for it to finish.
+    #[must_use]
+    pub fn worker<F, Fut, E>(mut self, name: impl Into<String>, work: F) -> Self
+    where
+        F: Fn(Context) -> Fut + 'static,
+        Fut: Future<Output = Result<(), E>> + 'static,
+        E: fmt::Display + 'static,
+    {
+        self = self.program(name, work);
+        self.programs.last_mut().into_iter().for_each(|program| program.is_worker = true);
+        self
+    }
+
+    /// The former name of [`killable_program`](Simulation::killable_program).
+    #[deprecated = "use `killable_program`"]
+    #[must_use]
+    pub fn mortal_program<F, Fut, E>(self, name: impl Into<String>, percent: u64, work: F) -> Self
+    where
+        F: Fn(Context) -> Fut + 'static,
+        Fut: Future<Output = Result<(), E>> + 'static,
+        E: fmt::Display + 'static,
+    {
+        self.killable_program(name, percent, work)
+    }
+
     /// Adds a client program on its own host. If it returns an error, the simulation fails.
     #[must_use]
     pub fn program<F, Fut, E>(self, name: impl Into<String>, work: F) -> Self
@@ -157,13 +183,13 @@ impl Simulation {
         Fut: Future<Output = Result<(), E>> + 'static,
         E: fmt::Display + 'static,
     {
-        self.mortal_program(name, 0, work)
+        self.killable_program(name, 0, work)
     }
 
     /// Like [`program`](Simulation::program), but the program has a `percent` chance of being killed in each
     /// simulated second of the fault period. It restarts from the beginning within three seconds.
     #[must_use]
-    pub fn mortal_program<F, Fut, E>(mut self, name: impl Into<String>, percent: u64, work: F) -> Self
+    pub fn killable_program<F, Fut, E>(mut self, name: impl Into<String>, percent: u64, work: F) -> Self
     where
         F: Fn(Context) -> Fut + 'static,
         Fut: Future<Output = Result<(), E>> + 'static,
@@ -173,7 +199,7 @@ impl Simulation {
             let running = work(context);
             Box::pin(async move { running.await.map_err(|e| e.to_string()) })
         });
-        self.programs.push(Program { name: name.into(), work, kills_percent: percent });
+        self.programs.push(Program { name: name.into(), work, kills_percent: percent, is_worker: false });
         self
     }
 
@@ -185,9 +211,10 @@ impl Simulation {
     pub fn run(self) -> Result<(), Failure> {
         interpose::arm(self.seed).map_err(|e| Failure::Setup(e.to_string()))?;
         let scratch = crate::scratch().map_err(|e| Failure::Setup(e.to_string()))?;
-        let plan = Plan::of_kinds(self.seed, self.nodes, &self.kinds, self.faults_for);
-        let history = Rc::new(History::default());
-        let checker = Rc::new(RefCell::new(Checker::new(Rc::clone(&history))));
+        let (mut plan, record) =
+            (Plan::of_kinds(self.seed, self.nodes, &self.kinds, self.faults_for), Record::begin());
+        plan.faults.retain(|one| record.allows("cluster", one.fault.kind().name(), one.number as u64));
+        let checker = Rc::new(RefCell::new(Checker::new(Rc::clone(&record.history))));
         let mut world = World::new(&plan.world(scratch.path(), self.programs.len()));
         let (seen, hosts) = (Rc::clone(&checker), world.nodes.clone());
         let on_applied = move |origin: Origin, applied: &quorate_simpoint::Applied<'_>| {
@@ -199,8 +226,17 @@ impl Simulation {
         let points = Points::new(self.seed, false, None, || 0, on_applied);
         let _scope = quorate_simpoint::install(points as Rc<dyn quorate_simpoint::Probe>);
         (0..world.nodes.len()).for_each(|id| world.start(id));
-        let stage = Stage { programs: self.programs, limit: self.limit, plan, history, checker };
-        stage.play(&mut world, self.seed)
+        let Self { seed, crash_percent: percent, faults_for: until, programs, limit, checks, .. } = self;
+        let crash_points =
+            CrashPoints { seed, percent, until, record: Rc::clone(&record), visits: RefCell::default() };
+        let crashes = programs.iter().map(|_| Rc::default()).collect();
+        let stage =
+            Stage { programs, limit, plan, record, checker, crash_points: Rc::new(crash_points), crashes };
+        stage.play(&mut world, seed)?;
+        checks
+            .into_iter()
+            .try_for_each(|check| check())
+            .map_err(|error| Failure::Program { name: "check".into(), error })
     }
 }
 
@@ -209,8 +245,11 @@ struct Stage {
     programs: Vec<Program>,
     limit: Duration,
     plan: Plan,
-    history: Rc<History>,
+    record: Rc<Record>,
     checker: Rc<RefCell<Checker>>,
+    crash_points: Rc<CrashPoints>,
+    /// For each program that has just crashed at a crash point, how long it stays down.
+    crashes: Vec<Rc<Cell<Option<Duration>>>>,
 }
 
 /// Programs that were killed, and when they start again.
@@ -230,9 +269,9 @@ impl Stage {
         let (mut restarts, mut healed) = (Restarts::new(), false);
         loop {
             let now = world.elapsed();
-            faults.step(world, &self.history);
+            faults.step(world, &self.record.history);
             if now >= self.plan.duration && !healed {
-                faults.heal(world, &self.history);
+                faults.heal(world, &self.record.history);
                 healed = true;
             }
             self.restart(world, now, &mut restarts, &ends);
@@ -240,6 +279,12 @@ impl Stage {
                 self.kill(world, now, &mut restarts, &ends, &mut kills);
             }
             world.step().map_err(Failure::Panic)?;
+            for (id, downtime) in
+                self.crashes.iter().enumerate().filter_map(|(id, it)| Some((id, it.take()?)))
+            {
+                world.kill_client(id);
+                restarts.push((now + downtime, id));
+            }
             self.check(world)?;
             if self.is_over(&ends)? && healed {
                 return Ok(());
@@ -253,7 +298,9 @@ impl Stage {
     fn assign(&self, world: &mut World, id: usize, end: &Rc<RefCell<Option<End>>>) {
         let host = Rc::clone(&world.clients[id]);
         let rng = Rc::new(RefCell::new(host.rng()));
-        let context = Context { host: Rc::clone(&host), rng };
+        let (name, crash) = (self.programs[id].name.as_str().into(), Rc::clone(&self.crashes[id]));
+        let context =
+            Context { host: Rc::clone(&host), rng, name, crash_points: Rc::clone(&self.crash_points), crash };
         let (work, end) = (Rc::clone(&self.programs[id].work), Rc::clone(end));
         host.assign(move || {
             let (running, end) = (work(context.clone()), Rc::clone(&end));
@@ -272,9 +319,12 @@ impl Stage {
         for (id, program) in self.programs.iter().enumerate() {
             let is_at_work = ends[id].borrow().is_none() && restarts.iter().all(|(_, down)| *down != id);
             if is_at_work && rng.percent(program.kills_percent) {
-                self.history.note(format!("{} is killed", program.name));
-                world.kill_client(id);
-                restarts.push((now + Duration::from_millis(rng.between(1, 3000)), id));
+                let downtime = Duration::from_millis(rng.between(1, 3000));
+                if self.record.allows("kill", &program.name, now.as_secs()) {
+                    self.record.history.note(format!("{}: killed", program.name));
+                    world.kill_client(id);
+                    restarts.push((now + downtime, id));
+                }
             }
         }
     }
@@ -283,6 +333,7 @@ impl Stage {
         let (due, later): (Restarts, Restarts) = restarts.iter().partition(|(at, _)| *at <= now);
         *restarts = later;
         for (_, id) in due {
+            self.record.history.note(format!("{}: restarted", self.programs[id].name));
             self.assign(world, id, &ends[id]);
         }
     }
@@ -300,11 +351,15 @@ impl Stage {
                 return Err(Failure::Program { name: program.name.clone(), error: error.clone() });
             }
         }
-        Ok(ends.iter().all(|end| end.borrow().is_some()))
+        Ok(self.unfinished(ends).is_empty())
     }
 
     fn unfinished(&self, ends: &Ends) -> Vec<String> {
-        let open = self.programs.iter().zip(ends).filter(|(_, end)| end.borrow().is_none());
+        let open = self
+            .programs
+            .iter()
+            .zip(ends)
+            .filter(|(program, end)| !program.is_worker && end.borrow().is_none());
         open.map(|(program, _)| program.name.clone()).collect()
     }
 }

@@ -1,0 +1,324 @@
+//! Injects a plan's faults, one at a time. The leader's interceptor starts each at the command that it is aimed
+//! at, and [`Faults::finish`] ends it.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_machine::command::Op;
+use quorate_machine::effect::Effect;
+use quorate_machine::reply::Refusal;
+use quorate_node::shards::intercept::{Intercepted, Interceptor};
+use quorate_node::shards::proposal::Answer;
+use quorate_raft::NotDone;
+use quorate_storage::state::State;
+use quorate_testing::Nodes;
+use rustix::process::Signal;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
+
+use super::observe::{self, Write};
+use super::plan::{Fault, Kind, Plan};
+use super::stage::{POLL, Sessions, Stage};
+use super::timeline::{Kind as Event, Place, Timeline};
+
+/// How long a pause waits for the replacements' first acknowledgement, and how long they work after it.
+const TAKEOVER_MAX: Duration = Duration::from_secs(8);
+const HEAD_START_MAX: Duration = Duration::from_secs(2);
+/// Replacements without an acknowledgement for this long have finished. Resumed workers get as long.
+const IDLE: Duration = Duration::from_millis(400);
+/// The writes that are remembered, to tell retries from first attempts.
+const WRITES_MAX: usize = 1_000_000;
+
+pub(super) struct Faults {
+    /// Set when the faults may begin.
+    stage: OnceLock<Weak<Stage>>,
+    progress: Mutex<Progress>,
+    begun: Notify,
+    acknowledgements: AtomicU64,
+    pub timeline: Mutex<Timeline>,
+}
+
+#[derive(Default)]
+struct Progress {
+    /// Each with how often its trigger has occurred.
+    waiting: Vec<(Fault, u64)>,
+    injected: Vec<Fault>,
+    active: Option<Active>,
+    /// The node that a fault has hit, and the sessions of its time, for [`Faults::finish`].
+    struck: Option<(Option<usize>, Sessions)>,
+    writes: BTreeSet<(bool, u64, u64)>,
+}
+
+struct Active {
+    fault: Fault,
+    since: Instant,
+    /// The queue that is full.
+    queue: String,
+    /// The next acknowledgement pauses the check.
+    holds_check: bool,
+}
+
+impl Faults {
+    pub(super) fn new(plan: &Plan) -> Self {
+        let progress =
+            Progress { waiting: plan.0.iter().map(|fault| (*fault, 0)).collect(), ..Progress::default() };
+        Self {
+            stage: OnceLock::new(),
+            progress: progress.into(),
+            begun: Notify::new(),
+            acknowledgements: AtomicU64::new(0),
+            timeline: Timeline::new().into(),
+        }
+    }
+
+    pub(super) fn arm(&self, stage: &Arc<Stage>) {
+        let hits_workers =
+            |kind| matches!(kind, Kind::KillBeforeAck | Kind::KillAfterAck | Kind::PauseWorker);
+        self.progress.lock().waiting.retain(|(fault, _)| stage.has_workers() || !hits_workers(fault.kind));
+        drop(self.stage.set(Arc::downgrade(stage)));
+    }
+
+    /// Starts no further fault, and returns those that were injected.
+    pub(super) fn disarm(&self) -> Plan {
+        let mut progress = self.progress.lock();
+        progress.waiting.clear();
+        Plan(progress.injected.clone())
+    }
+
+    /// Whether a fault has killed the workers, and will restart them.
+    pub(super) fn is_killing(&self) -> bool {
+        self.is_active(Kind::KillBeforeAck) || self.is_active(Kind::KillAfterAck)
+    }
+
+    fn is_active(&self, kind: Kind) -> bool {
+        self.progress.lock().active.as_ref().is_some_and(|active| active.fault.kind == kind)
+    }
+
+    pub(super) fn note(&self, text: impl Into<String>) {
+        self.timeline.lock().add(Event::Note, text, Vec::new());
+    }
+
+    /// Counts the messages that can trigger each kind. Starts a fault that is due, unless one is active.
+    fn trigger(&self, occurred: &[(Kind, usize)], queue: &str, messages: Vec<Place>) -> Option<Kind> {
+        let stage = self.stage.get()?.upgrade()?;
+        let fault = {
+            let (mut progress, mut due) = (self.progress.lock(), None);
+            for (at, (fault, count)) in progress.waiting.iter_mut().enumerate() {
+                if let Some((_, more @ 1..)) = occurred.iter().find(|(kind, _)| *kind == fault.kind) {
+                    *count += *more as u64;
+                    due = due.or_else(|| (*count >= fault.at).then_some(at));
+                }
+            }
+            let at = due.filter(|_| progress.active.is_none())?;
+            let (fault, _) = progress.waiting.remove(at);
+            progress.injected.push(fault);
+            progress.active =
+                Some(Active { fault, since: Instant::now(), queue: queue.into(), holds_check: false });
+            fault
+        };
+        let struck = (stage.nodes.leader(), stage.sessions());
+        if let Some(text) = strike(&stage, fault.kind, struck.0) {
+            self.timeline.lock().add(Event::Fault, text, messages);
+        }
+        self.progress.lock().struck = Some(struck);
+        self.begun.notify_one();
+        Some(fault.kind)
+    }
+
+    fn before(&self, state: &State, write: &Write) -> Option<Answer> {
+        let acknowledged = write.acknowledged();
+        let is_ack = !acknowledged.is_empty();
+        let (is_first_attempt, holds_check) = {
+            let Progress { writes, active, .. } = &mut *self.progress.lock();
+            let holds_check = active.as_mut().is_some_and(|it| is_ack && std::mem::take(&mut it.holds_check));
+            let is_new = write.identity.is_none_or(|it| writes.len() < WRITES_MAX && !writes.contains(&it));
+            (is_new, holds_check)
+        };
+        if let Some(stage) = self.stage.get().and_then(Weak::upgrade).filter(|_| holds_check) {
+            stage.signal_check(Signal::STOP);
+        }
+        self.acknowledgements.fetch_add(is_ack.into(), Ordering::Relaxed);
+        // A refusal says that nothing happened, which is not known for a retry.
+        let fillable = write.fillable(state).filter(|_| is_first_attempt);
+        let occurred = [
+            (Kind::KillBeforeAck, acknowledged.len()),
+            (Kind::IsolateLeader, write.settles.len() + write.published()),
+            (Kind::FillQueue, fillable.map_or(0, |_| write.published())),
+        ];
+        if self.trigger(&occurred, fillable.unwrap_or_default(), acknowledged) == Some(Kind::KillBeforeAck) {
+            return Some(Err(NotDone::Unknown));
+        }
+        let Progress { writes, active, .. } = &mut *self.progress.lock();
+        if active.as_ref().is_some_and(|it| it.fault.kind == Kind::FillQueue && Some(&*it.queue) == fillable)
+        {
+            return Some(Ok(Err(Refusal::QueueFull { what: "messages", holds: 1, more: 1, limit: 1 })));
+        }
+        writes.extend(write.identity.filter(|_| is_first_attempt));
+        None
+    }
+
+    fn after(&self, write: &Write, answer: Answer) -> Answer {
+        let Ok(Ok(reply)) = &answer else { return answer };
+        let published = write.record(reply, &mut self.timeline.lock());
+        let (acknowledged, is_publish) = (write.acknowledged(), !write.batches.is_empty());
+        let occurred = [
+            (Kind::KillAfterAck, acknowledged.len()),
+            (Kind::PauseWorker, acknowledged.len()),
+            (Kind::LoseResponse, write.published()),
+            (Kind::KillLeader, write.settles.len() + write.published()),
+        ];
+        match self.trigger(&occurred, "", [acknowledged, published].concat()) {
+            Some(Kind::PauseWorker) => answer,
+            Some(_) => Err(NotDone::Unknown),
+            None if is_publish && self.is_active(Kind::LoseResponse) => Err(NotDone::Unknown),
+            None => answer,
+        }
+    }
+
+    /// Ends each fault that begins. Returns only if the stage cannot be restored.
+    pub(super) async fn finish(&self, stage: &Stage) -> io::Error {
+        loop {
+            self.begun.notified().await;
+            let begun = {
+                let mut progress = self.progress.lock();
+                progress.active.as_ref().map(|it| (it.fault, it.since)).zip(progress.struck.take())
+            };
+            let Some(((fault, since), (leader, sessions))) = begun else { continue };
+            if let Err(error) = self.recover(stage, (fault, since), leader, &sessions).await {
+                return error;
+            }
+            self.progress.lock().active = None;
+        }
+    }
+
+    async fn recover(
+        &self,
+        stage: &Stage,
+        (fault, since): (Fault, Instant),
+        leader: Option<usize>,
+        sessions: &Sessions,
+    ) -> io::Result<()> {
+        match fault.kind {
+            Kind::KillBeforeAck | Kind::KillAfterAck => {
+                drop(std::mem::take(&mut *stage.workers.lock()));
+                stage.start_workers(false)?;
+                self.note("workers restarted");
+                sleep(fault.duration).await;
+                stage.end_abandoned(sessions, since).await;
+            }
+            Kind::LoseResponse => {
+                stage.workers_gateway.start()?;
+                stage.checks_gateway.start()?;
+                sleep(fault.duration).await;
+                stage.end_abandoned(&sessions.without_one_shots(), since).await;
+            }
+            Kind::PauseWorker => {
+                sleep(fault.duration).await;
+                self.pause(stage).await?;
+            }
+            Kind::KillLeader => {
+                sleep(fault.duration).await;
+                if let Some(node) = leader {
+                    stage.nodes.restart(node).await?;
+                    self.note(format!("{} restarted", Nodes::name(node)));
+                }
+            }
+            Kind::IsolateLeader => {
+                sleep(fault.duration).await;
+                stage.nodes.partition([].into());
+                self.note("network healed");
+            }
+            Kind::FillQueue => {
+                sleep(fault.duration).await;
+                self.note("the queue has room again");
+            }
+        }
+        stage.nodes.await_leader().await.map(drop)
+    }
+
+    async fn pause(&self, stage: &Stage) -> io::Result<()> {
+        stage.signal_workers(Signal::STOP);
+        let held =
+            stage.nodes.leaders().iter().flat_map(|(_, it)| observe::in_progress(it.state())).collect();
+        self.timeline.lock().add(
+            Event::Fault,
+            "workers paused past their leases; replacements started",
+            held,
+        );
+        // Their connections would time out. Clients that run reconnect.
+        let (sessions, since) = (stage.sessions(), Instant::now());
+        stage.nodes.reset_clients(false);
+        stage.workers_gateway.kill();
+        stage.end_abandoned(&sessions, since).await;
+        // The check must not pass before the paused workers have had their turn.
+        self.progress.lock().active.iter_mut().for_each(|active| active.holds_check = true);
+        let count = || self.acknowledgements.load(Ordering::Relaxed);
+        let mut seen = count();
+        stage.start_workers(true)?;
+        while count() == seen && since.elapsed() < TAKEOVER_MAX {
+            sleep(POLL).await;
+        }
+        let taken_over = Instant::now();
+        while std::mem::replace(&mut seen, count()) != seen && taken_over.elapsed() < HEAD_START_MAX {
+            sleep(IDLE).await;
+        }
+        self.progress.lock().active.iter_mut().for_each(|active| active.holds_check = false);
+        self.note("the paused workers resumed");
+        stage.signal_workers(Signal::CONT);
+        sleep(IDLE).await;
+        stage.signal_check(Signal::CONT);
+        Ok(())
+    }
+}
+
+/// The part of a fault that has to happen before its command goes on. Returns what happened.
+fn strike(stage: &Stage, kind: Kind, leader: Option<usize>) -> Option<String> {
+    Some(match kind {
+        Kind::KillBeforeAck | Kind::KillAfterAck => {
+            stage.signal_workers(Signal::KILL);
+            stage.workers_gateway.kill();
+            let when = if kind == Kind::KillBeforeAck { "before" } else { "after" };
+            format!("workers killed just {when} the acknowledgement applied")
+        }
+        Kind::LoseResponse => {
+            stage.nodes.reset_clients(true);
+            stage.workers_gateway.kill();
+            stage.checks_gateway.kill();
+            "response lost after the commit; connections reset".into()
+        }
+        Kind::PauseWorker => return None,
+        Kind::KillLeader => {
+            stage.nodes.kill(leader?);
+            format!("leader {} killed after the commit, before its response", Nodes::name(leader?))
+        }
+        Kind::IsolateLeader => {
+            stage.nodes.partition([leader?].into());
+            format!("leader {} isolated during a write", Nodes::name(leader?))
+        }
+        Kind::FillQueue => "publish refused, because the queue is full".into(),
+    })
+}
+
+/// What the nodes call.
+pub(super) struct Hook(pub Arc<Faults>);
+
+impl Interceptor for Hook {
+    fn command(&self, state: &State, op: &Op) -> Intercepted {
+        let Some(write) = Write::of(state, op) else { return Intercepted::Pass };
+        let faults = Arc::clone(&self.0);
+        match faults.before(state, &write) {
+            Some(answer) => Intercepted::Answer(answer),
+            None => Intercepted::Watch(Box::new(move |answer| faults.after(&write, answer))),
+        }
+    }
+
+    fn effects(&self, state: &State, effects: &[Effect]) {
+        if observe::record_deliveries(state, effects, &self.0.timeline) {
+            self.0.trigger(&[(Kind::PauseWorker, 1)], "", Vec::new());
+        }
+    }
+}

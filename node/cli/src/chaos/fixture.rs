@@ -1,0 +1,92 @@
+//! `quorate test-cluster`: a temporary cluster for the pytest and Node.js fixtures, and for other languages.
+
+use std::io;
+
+use quorate_node::Components;
+use quorate_testing::Nodes;
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+
+use super::gateway::Gateway;
+use crate::output::print_json;
+use crate::stop::Stop;
+use crate::{Failure, build_info, units};
+
+/// Flags of `test-cluster`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  Start three nodes, kill the leader, skip a day and stop:
+    printf 'kill-leader\\nadvance 24h\\n' | quorate test-cluster --nodes 3
+
+It prints the addresses as one line of JSON. Then it answers each line of standard input with a line of JSON,
+which has the key \"error\" if the command failed. At the end of the input, it stops and deletes its data.
+The commands are leader, kill-leader, partition NODE..., heal, expire-leases and advance DURATION.
+")]
+pub(crate) struct Args {
+    /// Number of nodes, 1 to 9. They are named n1, n2 and so on
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=9))]
+    nodes: u16,
+}
+
+/// The components of a temporary cluster.
+pub(super) fn components() -> Components {
+    quorate_node::descriptors::raise();
+    Components { http_api: Some(quorate_http::routes), commit: build_info::COMMIT, ..Components::system() }
+}
+
+pub(super) fn not_started(error: io::Error) -> Failure {
+    let action = "check the space in the temporary directory (TMPDIR), and the limit on open files";
+    Failure::new(format!("failed to start the temporary cluster: {error}"), action)
+}
+
+pub(crate) async fn run(args: Args) -> Result<(), Failure> {
+    let mut stop = Stop::with_hangup()?;
+    let nodes = Nodes::start(args.nodes.into(), components()).await.map_err(not_started)?;
+    let outcome = tokio::select! {
+        biased;
+        () = stop.asked() => Ok(()),
+        outcome = serve(&nodes) => outcome,
+    };
+    nodes.stop().await;
+    outcome
+}
+
+async fn serve(nodes: &Nodes) -> Result<(), Failure> {
+    let gateway = Gateway::new("test", nodes.endpoints()).map_err(not_started)?;
+    let amqp_url = gateway.url().map_err(not_started)?;
+    print_json(&json!({"endpoints": nodes.endpoints(), "http_url": nodes.http_url(), "amqp_url": amqp_url}))?;
+    let mut lines = BufReader::new(tokio::io::stdin()).split(b'\n');
+    while let Ok(Some(line)) = lines.next_segment().await {
+        let answer = answer(nodes, String::from_utf8_lossy(&line).trim_start_matches('\u{feff}')).await;
+        print_json(&answer.unwrap_or_else(|error| json!({"error": error.to_string()})))?;
+    }
+    Ok(())
+}
+
+async fn answer(nodes: &Nodes, line: &str) -> io::Result<Value> {
+    match Vec::from_iter(line.split_whitespace())[..] {
+        ["leader"] => return Ok(json!({"node": Nodes::name(nodes.await_leader().await?)})),
+        ["kill-leader"] => return Ok(json!({"node": Nodes::name(nodes.kill_leader().await?)})),
+        ["partition", ref names @ ..] if !names.is_empty() => {
+            nodes.partition(names.iter().map(|name| nodes.find(name)).collect::<io::Result<_>>()?);
+        }
+        ["heal"] => nodes.partition([].into()),
+        ["expire-leases"] => nodes.expire_leases().await?,
+        ["advance", ref by @ ..] => {
+            let by = units::duration(&by.join(" ")).map_err(io::Error::other)?;
+            if by.as_secs() > 100 * 365 * 24 * 3600 {
+                return Err(io::Error::other("the clock can advance by at most 100 years at a time"));
+            }
+            nodes.advance(by).await?;
+        }
+        _ => {
+            let known = "leader, kill-leader, partition NODE..., heal, expire-leases and advance DURATION";
+            return Err(io::Error::other(format!(
+                "unknown command {:?}; the commands are {known}",
+                line.trim()
+            )));
+        }
+    }
+    Ok(json!({"now_ms": nodes.now_ms()}))
+}

@@ -1,0 +1,223 @@
+//! `quorate chaos`: runs a user's workers and check under fault plans, and reduces a plan that fails.
+
+mod faults;
+pub(crate) mod fixture;
+mod gateway;
+mod observe;
+mod plan;
+mod process;
+mod report;
+mod stage;
+mod timeline;
+mod trial;
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::ValueEnum as _;
+use serde_json::json;
+
+use crate::Failure;
+use crate::output::{Format, note, print_json, print_line, warn};
+use crate::stop::Stop;
+use crate::terminal::quoted;
+use crate::units::{duration, many};
+use plan::{Kind, Plan};
+use report::Report;
+use trial::Trial;
+
+const TIMEOUT: &str = "2m";
+/// How often a reduced plan is run again, to see how reliably it fails.
+const CONFIRMATIONS: u32 = 2;
+
+/// Flags of `chaos`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  Check that a publish survives the faults of three seeds:
+    quorate chaos --seeds 3 --setup 'quorate queue create q' -- quorate publish q hello
+  Kill the leader during that publish:
+    quorate chaos --faults kill-leader --setup 'quorate queue create q' -- quorate publish q hello
+
+With your own programs: quorate chaos --seeds 20 --worker 'python worker.py' -- pytest
+Each run has a new three-node cluster on loopback. The commands find it in QUORATE_ENDPOINT, QUORATE_HTTP_URL
+and QUORATE_AMQP_URL, and get an empty directory in QUORATE_CHAOS_DIR. The check must publish the work, wait
+until it is done, and verify the result. The exit status is the check's, or 3 if it timed out.
+")]
+pub(crate) struct Args {
+    /// Shell command of a worker, which is restarted whenever it exits. Can be repeated
+    #[arg(long, value_name = "COMMAND")]
+    worker: Vec<String>,
+    /// Shell command that prepares each run, before the workers start and without faults
+    #[arg(long, value_name = "COMMAND")]
+    setup: Option<String>,
+    /// Seed of the fault plan; with --seeds, the first seed
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    seed: u64,
+    /// Try this many seeds, until one fails
+    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    seeds: u32,
+    /// Draw only these kinds of fault
+    #[arg(long, value_name = "KIND,…", value_delimiter = ',')]
+    only: Vec<Kind>,
+    /// Run this plan instead of a seed's, such as kill-before-ack@3,kill-leader@1:500ms, or none
+    #[arg(long, value_name = "PLAN", conflicts_with_all = ["seed", "seeds", "only"])]
+    faults: Option<Plan>,
+    /// Run each plan up to this many times, until it fails
+    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    repeat: u32,
+    /// Report a failed seed without reducing its plan
+    #[arg(long)]
+    no_reduce: bool,
+    /// Time limit of the check in each run. Faults begin only in its first half
+    #[arg(long, value_name = "DURATION", default_value = TIMEOUT, value_parser = time_limit)]
+    timeout: Duration,
+    /// Directory for report.json and report.html, which are written after a failure
+    #[arg(long, value_name = "DIR", default_value = "quorate-chaos")]
+    report_dir: PathBuf,
+    /// Show the commands' output as it is written, instead of keeping it for the report
+    #[arg(short, long)]
+    verbose: bool,
+    /// Output format
+    #[arg(short, long, value_enum, value_name = "FORMAT", default_value_t = Format::Table)]
+    output: Format,
+    /// The check and its arguments
+    #[arg(last = true, required = true, value_name = "CHECK")]
+    check: Vec<OsString>,
+}
+
+fn time_limit(text: &str) -> Result<Duration, String> {
+    match duration(text)? {
+        limit if (1..=24 * 3600).contains(&limit.as_secs()) => Ok(limit),
+        _ => Err("the time limit must be from 1s to 24h".into()),
+    }
+}
+
+impl Args {
+    /// The command that runs this plan with the same programs.
+    fn command_for(&self, plan: &Plan, repeat: u32) -> String {
+        let mut words = Vec::from(["quorate", "chaos", "--faults", &plan.to_string()].map(String::from));
+        let mut flag = |name: &str, value: String| words.extend([name.into(), value]);
+        if repeat > 1 {
+            flag("--repeat", repeat.to_string());
+        }
+        if Ok(self.timeout) != duration(TIMEOUT) {
+            flag("--timeout", format!("{}ms", self.timeout.as_millis()));
+        }
+        self.setup.iter().for_each(|line| flag("--setup", line.clone()));
+        self.worker.iter().for_each(|line| flag("--worker", line.clone()));
+        words.push("--".into());
+        words.extend(self.check.iter().map(|word| word.to_string_lossy().into_owned()));
+        Vec::from_iter(words.iter().map(|word| if word.is_empty() { "''".into() } else { quoted(word) }))
+            .join(" ")
+    }
+}
+
+struct Search {
+    args: Args,
+    stop: Stop,
+}
+
+pub(crate) async fn run(args: Args) -> Result<(), Failure> {
+    process::adopt_orphans().map_err(fixture::not_started)?;
+    let kinds = if args.only.is_empty() { Kind::value_variants().into() } else { args.only.clone() };
+    let (mut search, mut runs, mut injected) = (Search { args, stop: Stop::with_hangup()? }, 0, 0);
+    let Args { seed: first, seeds, repeat, output, .. } = search.args;
+    let given = search.args.faults.clone();
+    for seed in (first..=u64::MAX).take(seeds as usize) {
+        let plan = given.clone().unwrap_or_else(|| Plan::draw(seed, &kinds));
+        let seed = given.is_none().then_some(seed);
+        for _ in 0..repeat {
+            let trial =
+                search.attempt(&seed.map_or_else(|| "run".into(), |it| format!("seed {it}")), &plan).await?;
+            (runs, injected) = (runs + 1, injected + trial.injected.0.len() as u64);
+            if trial.has_failed() {
+                return Err(search.report(seed, trial).await?);
+            }
+        }
+    }
+    if injected == 0 && given != Some(Plan::default()) {
+        warn(
+            "no fault was injected, so nothing was tested. Check that the commands use QUORATE_ENDPOINT, \
+             QUORATE_HTTP_URL or QUORATE_AMQP_URL, and that the check waits for the work; or try more --seeds",
+        );
+    }
+    match output {
+        Format::Json => print_json(&json!({"passed": true, "runs": runs, "faults_injected": injected})),
+        Format::Table => {
+            print_line(&format!("{} passed, with {}", many(runs, "run"), many(injected, "fault")))
+        }
+    }
+}
+
+impl Search {
+    async fn attempt(&mut self, label: &str, plan: &Plan) -> Result<Trial, Failure> {
+        let trial = Box::pin(trial::run(&self.args, plan, &mut self.stop)).await?;
+        let verdict =
+            trial.status.map_or("TIMED OUT", |status| if status == 0 { "passed" } else { "FAILED" });
+        let exited =
+            Vec::from_iter(trial.exited.iter().map(|name| format!("; {name} exited and was restarted")));
+        let seconds = trial.took.as_secs_f32();
+        note(&format!("{label}: {verdict} in {seconds:.1} s; faults: {}{}", trial.injected, exited.concat()));
+        Ok(trial)
+    }
+
+    /// Looks for fewer faults that fail in the same way: none, each alone, and then all but one.
+    async fn reduce(&mut self, failed: &mut Trial) -> Result<(), Failure> {
+        let all = failed.injected.0.clone();
+        let alone = std::iter::once(Vec::new()).chain(all.iter().map(|fault| vec![*fault]));
+        for few in alone.filter(|few| few.len() < all.len()) {
+            if self.replace(failed, &Plan(few)).await? {
+                return Ok(());
+            }
+        }
+        for fault in &all {
+            let others = Vec::from_iter(failed.injected.0.iter().copied().filter(|other| other != fault));
+            if (2..failed.injected.0.len()).contains(&others.len()) {
+                self.replace(failed, &Plan(others)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn replace(&mut self, failed: &mut Trial, plan: &Plan) -> Result<bool, Failure> {
+        let trial = self.attempt("reducing", plan).await?;
+        let is_same = trial.status == failed.status;
+        if is_same {
+            *failed = trial;
+        }
+        Ok(is_same)
+    }
+
+    /// Prints and writes the report, and returns the command's failure.
+    async fn report(&mut self, seed: Option<u64>, mut trial: Trial) -> Result<Failure, Failure> {
+        let (mut repeat, mut confirmed) = (self.args.repeat, None);
+        if seed.is_some() && !self.args.no_reduce {
+            let reducing = async {
+                self.reduce(&mut trial).await?;
+                let mut failures = 0;
+                for _ in (0..CONFIRMATIONS).filter(|_| !trial.injected.0.is_empty()) {
+                    failures += u32::from(self.attempt("confirming", &trial.injected).await?.has_failed());
+                }
+                Ok::<_, Failure>(failures)
+            };
+            // An interruption still reports what is known.
+            confirmed = reducing.await.inspect_err(|failure| warn(&failure.what)).ok();
+        }
+        if seed.is_some() && !trial.injected.0.is_empty() {
+            repeat = if confirmed == Some(CONFIRMATIONS) { 5 } else { 20 };
+        }
+        let command = self.args.command_for(&trial.injected, repeat);
+        let report = Report::new(seed, &trial, command);
+        match self.args.output {
+            Format::Json => print_json(&report.json())?,
+            Format::Table => print_line(&report.text())?,
+        }
+        let action = match report.write(&self.args.report_dir) {
+            Ok(path) => format!("the full timeline is in {}", path.display()),
+            Err(error) => format!("choose another --report-dir; the report could not be written: {error}"),
+        };
+        Ok(Failure { code: trial.status.unwrap_or(3), ..Failure::new(report.headline(), action) })
+    }
+}

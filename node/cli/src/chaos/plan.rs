@@ -1,0 +1,159 @@
+//! Fault plans: drawn from a seed, and written as text such as `kill-before-ack@3:1s,kill-leader@1:500ms`.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use clap::ValueEnum;
+
+use crate::units::duration;
+
+const DURATION_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Kind {
+    /// Kill the workers just before an acknowledgement applies
+    KillBeforeAck,
+    /// Kill the workers just after an acknowledgement has applied
+    KillAfterAck,
+    /// Commit a publish, and lose its response
+    LoseResponse,
+    /// Pause the workers past their leases, while replacements take over
+    PauseWorker,
+    /// Kill the leader before it answers a committed write
+    KillLeader,
+    /// Cut the leader off from the other nodes during a write
+    IsolateLeader,
+    /// Refuse publishes to a queue as if it were full
+    FillQueue,
+}
+
+impl Kind {
+    /// The durations that a seed chooses from, in milliseconds. The first is the default.
+    fn durations_ms(self) -> &'static [u64] {
+        match self {
+            Self::KillBeforeAck | Self::KillAfterAck => &[2000, 1000, 0],
+            Self::LoseResponse => &[0, 0, 2000],
+            Self::PauseWorker => &[10, 3, 20, 40],
+            Self::KillLeader => &[500, 1500],
+            Self::IsolateLeader => &[3000, 500],
+            Self::FillQueue => &[1000, 2000],
+        }
+    }
+
+    pub(super) fn name(self) -> String {
+        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Fault {
+    pub kind: Kind,
+    /// It starts with this occurrence of its trigger, or a later one if another fault is under way.
+    pub at: u64,
+    /// Its meaning depends on the kind: see docs/chaos.md.
+    pub duration: Duration,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Plan(pub Vec<Fault>);
+
+impl Plan {
+    /// Three or four faults. Most come early, so that short tests meet them too.
+    pub(super) fn draw(seed: u64, kinds: &[Kind]) -> Self {
+        let mut state = seed;
+        // SplitMix64. A library's generator may change, and with it the plan of every seed.
+        let mut below = |end: usize| {
+            state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+            let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+            let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+            ((mixed ^ (mixed >> 31)) % end as u64) as usize
+        };
+        let mut faults = Vec::new();
+        for nth in 0..3 + below(2) {
+            // Consecutive seeds cover all kinds.
+            let kind =
+                kinds[if nth == 0 { (seed % kinds.len() as u64) as usize } else { below(kinds.len()) }];
+            let latest = if nth == 0 { 2 } else { [3, 8, 20][below(3)] };
+            let (at, choices) = (1 + below(latest) as u64, kind.durations_ms());
+            faults.push(Fault { kind, at, duration: Duration::from_millis(choices[below(choices.len())]) });
+        }
+        Self(faults)
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}@{}:{}ms", self.kind.name(), self.at, self.duration.as_millis())
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let each = Vec::from_iter(self.0.iter().map(Fault::to_string));
+        f.write_str(&if each.is_empty() { "none".into() } else { each.join(",") })
+    }
+}
+
+impl FromStr for Fault {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (rest, given) = text.split_once(':').map_or((text, None), |(rest, it)| (rest, Some(it)));
+        let (name, at) = rest.split_once('@').unwrap_or((rest, "1"));
+        let kind = Kind::from_str(name.trim(), false).map_err(|_| {
+            let all = Vec::from_iter(Kind::value_variants().iter().map(|kind| kind.name()));
+            format!("there is no fault {name:?}; the faults are {}", all.join(", "))
+        })?;
+        let at = at.trim().parse().ok().filter(|at| *at > 0);
+        let at = at.ok_or_else(|| format!("in {text:?}, a number of at least 1 must follow the @"))?;
+        let default = Duration::from_millis(kind.durations_ms()[0]);
+        match given.map_or(Ok(default), |given| duration(given.trim()))? {
+            duration if duration <= DURATION_MAX => Ok(Self { kind, at, duration }),
+            _ => Err(format!("in {text:?}, the duration must be at most 60s")),
+        }
+    }
+}
+
+impl FromStr for Plan {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let each = text.split(',').filter(|_| text.trim() != "none");
+        each.map(str::parse).collect::<Result<_, _>>().map(Self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn drawn_plan_reads_back_from_its_text() {
+        for seed in 0..100 {
+            let plan = Plan::draw(seed, Kind::value_variants());
+            assert_eq!(plan.to_string().parse(), Ok(plan));
+        }
+        assert_eq!(Plan::default().to_string().parse(), Ok(Plan::default()));
+    }
+
+    #[test]
+    fn seven_consecutive_seeds_start_with_every_kind() {
+        let all = Kind::value_variants();
+        let first = Vec::from_iter((40..47).map(|seed| Plan::draw(seed, all).0[0].kind));
+        assert!(all.iter().all(|kind| first.contains(kind)), "{first:?}");
+    }
+
+    #[test]
+    fn malformed_plan_is_refused_with_its_cause() {
+        for (text, cause) in [
+            ("kill", "the faults are kill-before-ack"),
+            ("", "there is no fault"),
+            ("kill-leader@0", "at least 1"),
+            ("kill-leader@1:5", "a number with a unit"),
+            ("kill-leader:2m", "at most 60s"),
+        ] {
+            assert!(text.parse::<Plan>().is_err_and(|error| error.contains(cause)), "{text}");
+        }
+    }
+}

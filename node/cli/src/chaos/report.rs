@@ -1,0 +1,184 @@
+//! Presents a failed run as text, as JSON and as one HTML file.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+
+use super::timeline::{Content, Event, Kind, Place, Reason};
+use super::trial::Trial;
+use crate::terminal::masked;
+use crate::units::many;
+
+const TEXT_MESSAGES_MAX: usize = 4;
+const TEXT_EVENTS_MAX: usize = 60;
+const TEXT_OUTPUT_LINES_MAX: usize = 25;
+const TIMING: &str = "The fault plan repeats, but thread timing does not, so a run can still pass.";
+const STYLE: &str = "body{font:15px/1.5 system-ui,sans-serif;max-width:70rem;margin:2rem auto;padding:0 1rem}\
+    :root{color-scheme:light dark}table{border-collapse:collapse;width:100%}\
+    td,th{text-align:left;vertical-align:top;padding:.15rem .6rem;border-bottom:1px solid #8884}\
+    pre{background:#8882;padding:.8rem;white-space:pre-wrap;overflow-wrap:anywhere}\
+    .fault{background:#e003;font-weight:600}summary{cursor:pointer;margin:1rem 0}";
+
+pub(super) struct Report<'a> {
+    seed: Option<u64>,
+    trial: &'a Trial,
+    command: String,
+    affected: BTreeMap<&'a Place, Reason>,
+    /// The few messages that the short timeline follows.
+    followed: Vec<&'a Place>,
+}
+
+impl<'a> Report<'a> {
+    pub(super) fn new(seed: Option<u64>, trial: &'a Trial, command: String) -> Self {
+        let affected = trial.timeline.affected();
+        let mut followed = Vec::from_iter(affected.keys().copied());
+        followed.sort_by_key(|place| affected[place]);
+        let direct = affected.values().filter(|reason| **reason != Reason::Redelivered).count();
+        followed.truncate(if direct == 0 { TEXT_MESSAGES_MAX } else { direct.min(TEXT_MESSAGES_MAX) });
+        Self { seed, trial, command, affected, followed }
+    }
+
+    pub(super) fn headline(&self) -> String {
+        let how =
+            self.trial.status.map_or_else(|| "timed out".into(), |it| format!("exited with status {it}"));
+        match self.trial.injected.0.len() {
+            0 => format!("the check {how} without any fault"),
+            count => format!("the check {how} under {}", many(count as u64, "fault")),
+        }
+    }
+
+    /// The faults, and the events of the messages that are shown.
+    fn events(&self, is_shown: impl Fn(&Place) -> bool) -> impl Iterator<Item = &Event> {
+        let is_general = |event: &Event| matches!(event.kind, Kind::Fault | Kind::Note);
+        self.trial
+            .timeline
+            .events
+            .iter()
+            .filter(move |it| is_general(it) || it.messages.iter().any(&is_shown))
+    }
+
+    fn content(&self, place: &Place) -> String {
+        let Some(Content { id, key, body, .. }) = self.trial.timeline.contents.get(place) else {
+            return String::new();
+        };
+        let labels = [("id", id), ("key", key)].into_iter().filter(|(_, value)| !value.is_empty());
+        labels.fold(body.clone(), |all, (name, value)| format!("{all}  {name}: {value}"))
+    }
+
+    pub(super) fn text(&self) -> String {
+        let mut text = String::new();
+        let is_relevant = |name: &String| name == "check" || self.trial.exited.contains(name);
+        for (name, output) in
+            self.trial.outputs.iter().filter(|it| is_relevant(&it.0) && !it.1.trim().is_empty())
+        {
+            let lines = Vec::from_iter(output.lines());
+            let _ = writeln!(text, "\nOutput of {name}:");
+            for line in &lines[lines.len().saturating_sub(TEXT_OUTPUT_LINES_MAX)..] {
+                let _ = writeln!(text, "  {line}");
+            }
+        }
+        if !self.followed.is_empty() {
+            text.push_str("\nAffected messages:\n");
+        }
+        for place in &self.followed {
+            let _ = writeln!(text, "  {place}  {}", self.content(place));
+        }
+        if self.affected.len() > self.followed.len() {
+            let _ = writeln!(text, "  and {} more in the report", self.affected.len() - self.followed.len());
+        }
+        let rows = Vec::from_iter(self.events(|place| self.followed.contains(&place)).map(cells));
+        let width = rows.iter().map(|[_, messages, _]| messages.chars().count()).max();
+        text.push_str(width.map_or("", |_| "\nTimeline:\n"));
+        for [time, messages, what] in rows.iter().take(TEXT_EVENTS_MAX) {
+            let _ = writeln!(text, "  {time:>9}  {messages:0$}  {what}", width.unwrap_or(0));
+        }
+        if rows.len() > TEXT_EVENTS_MAX {
+            let _ = writeln!(text, "  and {} more in the report", rows.len() - TEXT_EVENTS_MAX);
+        }
+        let _ = write!(text, "\nTo repeat it:\n  {}\n{TIMING}", self.command);
+        masked(&text).into_owned()
+    }
+
+    pub(super) fn json(&self) -> Value {
+        let Trial { injected, status, timeline, outputs, .. } = self.trial;
+        let messages = self.affected.iter().map(|(place, reason)| {
+            json!({"message": place, "reason": reason, "content": timeline.contents.get(*place)})
+        });
+        json!({
+            "passed": false,
+            "seed": self.seed,
+            "status": status,
+            "timed_out": status.is_none(),
+            "faults": Vec::from_iter(injected.0.iter().map(ToString::to_string)),
+            "command": self.command,
+            "affected": Vec::from_iter(messages),
+            "timeline": Vec::from_iter(self.events(|place| self.affected.contains_key(place))),
+            "events_omitted": timeline.omitted,
+            "output": BTreeMap::from_iter(outputs.iter().cloned()),
+        })
+    }
+
+    fn html(&self) -> String {
+        let (headline, command) = (escape(&self.headline()), escape(&self.command));
+        let mut html = format!(
+            "<!doctype html>\n<html lang=en><meta charset=utf-8><meta name=viewport content='width=device-width'>\
+             <title>quorate chaos: {headline}</title><style>{STYLE}</style>\n<h1>quorate chaos: {headline}</h1>\n\
+             <h2>To repeat it</h2><pre>{command}</pre><p>{TIMING}</p>\n<h2>Timeline</h2>\n"
+        );
+        html += &self.table(self.events(|place| self.followed.contains(&place)));
+        let _ = writeln!(html, "<details><summary>All {} affected messages</summary>", self.affected.len());
+        html += &self.table(self.events(|place| self.affected.contains_key(place)));
+        html += "</details>\n<details><summary>The first 10,000 events of all messages</summary>\n";
+        html += &self.table(self.events(|_| true).take(10_000));
+        html += "</details>\n";
+        for (name, output) in self.trial.outputs.iter().filter(|(_, output)| !output.is_empty()) {
+            let _ = writeln!(html, "<h2>Output of {name}</h2><pre>{}</pre>", escape(output));
+        }
+        html + "</html>\n"
+    }
+
+    fn table<'e>(&self, events: impl Iterator<Item = &'e Event>) -> String {
+        let mut html = "<table><tr><th>Time<th>Message<th>Event<th>Content</tr>\n".to_owned();
+        for event in events {
+            let class = if event.kind == Kind::Fault { " class=fault" } else { "" };
+            let [time, messages, what] = cells(event).map(|cell| escape(&cell));
+            let content =
+                escape(&event.messages.first().map(|place| self.content(place)).unwrap_or_default());
+            let _ = writeln!(
+                html,
+                "<tr{class}><td>{time}<td>{messages}<td>{what}<td><code>{content}</code></tr>"
+            );
+        }
+        html + "</table>\n"
+    }
+
+    /// Writes both files, and returns the path of the page.
+    pub(super) fn write(&self, directory: &Path) -> io::Result<PathBuf> {
+        std::fs::create_dir_all(directory)?;
+        std::fs::write(directory.join("report.json"), format!("{:#}\n", self.json()))?;
+        let page = directory.join("report.html");
+        std::fs::write(&page, self.html()).map(|()| page)
+    }
+}
+
+/// The time, the messages and the text of an event.
+fn cells(event: &Event) -> [String; 3] {
+    let messages = match &event.messages[..] {
+        [] => String::new(),
+        [only] => only.to_string(),
+        [first, others @ ..] => format!("{first} +{}", others.len()),
+    };
+    let marker = if event.kind == Kind::Fault { "FAULT: " } else { "" };
+    [
+        format!("{}.{:03} s", event.at_ms / 1000, event.at_ms % 1000),
+        messages,
+        format!("{marker}{}", event.text),
+    ]
+}
+
+fn escape(text: &str) -> String {
+    masked(text).replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+}

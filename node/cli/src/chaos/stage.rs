@@ -1,0 +1,156 @@
+//! The cluster, the gateways and the processes of one run, which faults act on.
+
+use std::ffi::OsString;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_machine::command::Detach;
+use quorate_machine::read;
+use quorate_node::shards::ShardId;
+use quorate_node::shards::delivery::one_shot::is_one_shot;
+use quorate_testing::Nodes;
+use rustix::process::Signal;
+use tokio::time::{Instant, sleep};
+
+use super::gateway::Gateway;
+use super::process::{self, Environment, Group};
+
+pub(super) const POLL: Duration = Duration::from_millis(20);
+/// A running client reconnects within this time, so a session without a stream is that of a dead worker.
+const RECONNECT: Duration = Duration::from_millis(700);
+
+pub(super) struct Stage {
+    pub nodes: Nodes,
+    /// The workers have their own, so that it can die with them.
+    pub workers_gateway: Gateway,
+    pub checks_gateway: Gateway,
+    pub workers: Mutex<Vec<Worker>>,
+    pub check: Mutex<Option<Group>>,
+    pub setup: Mutex<Option<Group>>,
+    commands: Vec<String>,
+    /// The user's own directory, which is new for each run.
+    scratch: PathBuf,
+    logs: Option<PathBuf>,
+}
+
+pub(super) struct Worker {
+    /// Which `--worker` it runs.
+    pub index: usize,
+    pub group: Group,
+    /// It took over from a paused worker, and is not restarted.
+    pub is_replacement: bool,
+}
+
+/// Consumer sessions: the shard, the consumer, and whether it is that of a receive over HTTP.
+pub(super) struct Sessions(Vec<(ShardId, u64, bool)>);
+
+impl Sessions {
+    /// Those have no connection that shows whether their worker is alive.
+    pub(super) fn without_one_shots(&self) -> Self {
+        Self(self.0.iter().copied().filter(|(.., is_one_shot)| !is_one_shot).collect())
+    }
+}
+
+impl Stage {
+    pub(super) fn new(
+        nodes: Nodes,
+        commands: &[String],
+        scratch: &Path,
+        logs: Option<&Path>,
+    ) -> io::Result<Self> {
+        Ok(Self {
+            workers_gateway: Gateway::new("workers", nodes.endpoints())?,
+            checks_gateway: Gateway::new("check", nodes.endpoints())?,
+            nodes,
+            workers: Mutex::default(),
+            check: Mutex::default(),
+            setup: Mutex::default(),
+            commands: commands.into(),
+            scratch: scratch.into(),
+            logs: logs.map(Into::into),
+        })
+    }
+
+    /// Kills the user's processes, and stops the cluster.
+    pub(super) async fn stop(&self) {
+        drop((self.check.lock().take(), std::mem::take(&mut *self.workers.lock()), self.setup.lock().take()));
+        self.workers_gateway.kill();
+        self.checks_gateway.kill();
+        self.nodes.stop().await;
+    }
+
+    /// Starts the setup command or the check. Its output goes to `NAME.log`.
+    pub(super) fn start(&self, name: &str, command: &[OsString]) -> io::Result<Group> {
+        self.start_with(&self.checks_gateway, name, command)
+    }
+
+    fn start_with(&self, gateway: &Gateway, name: &str, command: &[OsString]) -> io::Result<Group> {
+        let env: Environment = vec![
+            ("QUORATE_ENDPOINT", self.nodes.endpoints().join(",").into()),
+            ("QUORATE_HTTP_URL", self.nodes.http_url().into()),
+            ("QUORATE_AMQP_URL", gateway.url()?.into()),
+            ("QUORATE_CHAOS_DIR", self.scratch.clone().into()),
+            // A killed worker would lose what it has buffered.
+            ("PYTHONUNBUFFERED", "1".into()),
+        ];
+        Group::start(
+            command,
+            &env,
+            self.logs.as_ref().map(|logs| logs.join(format!("{name}.log"))).as_deref(),
+        )
+    }
+
+    /// Starts each worker that is missing, or with `as_replacements` one more of each.
+    pub(super) fn start_workers(&self, as_replacements: bool) -> io::Result<()> {
+        self.workers_gateway.start()?;
+        let mut workers = self.workers.lock();
+        for (index, command) in self.commands.iter().enumerate() {
+            if as_replacements || workers.iter().all(|it| it.index != index || it.is_replacement) {
+                let name = format!("worker-{}", index + 1);
+                let group = self.start_with(&self.workers_gateway, &name, &process::shell(command))?;
+                workers.push(Worker { index, group, is_replacement: as_replacements });
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn has_workers(&self) -> bool {
+        !self.commands.is_empty()
+    }
+
+    pub(super) fn signal_workers(&self, signal: Signal) {
+        self.workers.lock().iter().for_each(|worker| worker.group.signal(signal));
+    }
+
+    pub(super) fn signal_check(&self, signal: Signal) {
+        self.check.lock().iter().for_each(|check| check.signal(signal));
+    }
+
+    pub(super) fn sessions(&self) -> Sessions {
+        let of_shard = |(_, shard): (usize, quorate_node::shards::Shard)| {
+            let consumers = read::consumers(&shard.state().read()).unwrap_or_default();
+            consumers.into_iter().map(move |it| (shard.id(), it.consumer, is_one_shot(&it)))
+        };
+        Sessions(self.nodes.leaders().into_iter().flat_map(of_shard).collect())
+    }
+
+    /// Ends those of these sessions that have lost their worker, as their timeout would do later. That costs
+    /// their messages no attempt.
+    pub(super) async fn end_abandoned(&self, sessions: &Sessions, since: Instant) {
+        sleep(RECONNECT.saturating_sub(since.elapsed())).await;
+        for (_, shard) in self.nodes.leaders() {
+            let consumers = read::consumers(&shard.state().read()).unwrap_or_default();
+            for one in
+                consumers.iter().filter(|it| sessions.0.contains(&(shard.id(), it.consumer, is_one_shot(it))))
+            {
+                if one.is_away || is_one_shot(one) {
+                    let detach = Detach { consumer: one.consumer, generation: one.generation, died: false };
+                    // If this fails, the session ends by its timeout.
+                    drop(shard.proposer.propose(detach.into()).await);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! One run: a new cluster, the setup command, the workers, and the check under a plan's faults.
+
+use std::io::{self, Read as _, Seek as _};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_node::Components;
+use quorate_testing::Nodes;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::faults::{Faults, Hook};
+use super::fixture::{components, not_started};
+use super::plan::Plan;
+use super::stage::{POLL, Stage};
+use super::timeline::Timeline;
+use super::{Args, process};
+use crate::Failure;
+use crate::stop::Stop;
+use crate::units::age;
+
+const NODES: usize = 3;
+const RESTART_DELAY: Duration = Duration::from_millis(300);
+const OUTPUT_BYTES_MAX: u64 = 16 << 10;
+/// A shell's statuses for a command that it cannot execute or find.
+const NOT_EXECUTED: [u8; 2] = [126, 127];
+
+/// The result of a run.
+pub(super) struct Trial {
+    /// The faults whose triggers occurred.
+    pub injected: Plan,
+    /// The check's exit status; `None` if it timed out.
+    pub status: Option<u8>,
+    pub took: Duration,
+    pub timeline: Timeline,
+    /// The end of each command's output, the check's first.
+    pub outputs: Vec<(String, String)>,
+    /// The workers that exited by themselves, by the name of their output.
+    pub exited: Vec<String>,
+}
+
+impl Trial {
+    pub(super) fn has_failed(&self) -> bool {
+        self.status != Some(0)
+    }
+}
+
+struct Run<'a> {
+    args: &'a Args,
+    stage: Arc<Stage>,
+    faults: Arc<Faults>,
+    logs: &'a Path,
+}
+
+pub(super) async fn run(args: &Args, plan: &Plan, stop: &mut Stop) -> Result<Trial, Failure> {
+    let (began, spared) = (Instant::now(), process::children());
+    let directory = || tempfile::Builder::new().prefix("quorate-chaos-").tempdir().map_err(not_started);
+    let (scratch, logs, faults) = (directory()?, directory()?, Arc::new(Faults::new(plan)));
+    let parts = Components { interceptor: Some(Arc::new(Hook(Arc::clone(&faults)))), ..components() };
+    let nodes = Nodes::start(NODES, parts).await.map_err(not_started)?;
+    let stage = Stage::new(nodes, &args.worker, scratch.path(), Some(logs.path()).filter(|_| !args.verbose));
+    let run = Run { args, stage: Arc::new(stage.map_err(not_started)?), faults, logs: logs.path() };
+    let mut exited = Vec::new();
+    let status = tokio::select! {
+        biased;
+        () = stop.asked() => Err(Failure { code: 130, ..Failure::new("interrupted", "") }),
+        error = run.faults.finish(&run.stage) => Err(Failure::new(format!("failed to end a fault: {error}"), "")),
+        status = run.supervise(&mut exited) => status,
+    };
+    let (injected, timeline) = (run.faults.disarm(), run.faults.timeline.lock().clone());
+    run.stage.stop().await;
+    process::kill_orphans(&spared);
+    let names =
+        std::iter::once("check".into()).chain((1..=args.worker.len()).map(|nth| format!("worker-{nth}")));
+    let outputs = names.map(|name| (name.clone(), run.output(&name))).collect();
+    Ok(Trial { injected, status: status?, took: began.elapsed(), timeline, outputs, exited })
+}
+
+impl Run<'_> {
+    async fn supervise(&self, exited: &mut Vec<String>) -> Result<Option<u8>, Failure> {
+        let not_run = |error: io::Error| Failure::new(format!("failed to start a command: {error}"), "");
+        if let Some(line) = &self.args.setup {
+            let mut setup = self.stage.start("setup", &process::shell(line)).map_err(not_run)?;
+            let ended = timeout(self.args.timeout, async {
+                loop {
+                    match setup.status() {
+                        Some(status) => return status,
+                        None => sleep(POLL).await,
+                    }
+                }
+            });
+            match ended.await {
+                Ok(0) => {}
+                Ok(status) => return Err(self.unusable("setup", &format!("exited with status {status}"))),
+                Err(_) => {
+                    return Err(self.unusable("setup", &format!("ran for over {}", age(self.args.timeout))));
+                }
+            }
+            // What it left running, such as a database, lives until the run ends.
+            self.stage.setup.lock().replace(setup);
+        }
+        self.faults.arm(&self.stage);
+        self.stage.start_workers(false).map_err(not_run)?;
+        self.stage.check.lock().replace(self.stage.start("check", &self.args.check).map_err(not_run)?);
+        let (began, mut restart_at) = (Instant::now(), None);
+        while began.elapsed() < self.args.timeout {
+            sleep(POLL).await;
+            if began.elapsed() >= self.args.timeout / 2 {
+                self.faults.disarm();
+            }
+            if self.reap_workers(exited)? {
+                restart_at = Some(Instant::now() + RESTART_DELAY);
+            }
+            if restart_at.take_if(|at| *at <= Instant::now()).is_some() {
+                self.stage.start_workers(false).map_err(not_run)?;
+            }
+            let status = self.stage.check.lock().as_mut().and_then(process::Group::status);
+            match status {
+                Some(status) if NOT_EXECUTED.contains(&status) => {
+                    return Err(Failure { code: status, ..self.unusable("check", "could not be run") });
+                }
+                Some(status) => return Ok(Some(status)),
+                None => {}
+            }
+        }
+        Ok(None)
+    }
+
+    /// Removes the workers that have exited by themselves. Returns whether there were any.
+    fn reap_workers(&self, exited: &mut Vec<String>) -> Result<bool, Failure> {
+        let ended =
+            Vec::from_iter(self.stage.workers.lock().extract_if(.., |it| it.group.status().is_some()));
+        let mut is_any = false;
+        for mut worker in ended.into_iter().filter(|_| !self.faults.is_killing()) {
+            let (name, status) = (format!("worker-{}", worker.index + 1), worker.group.status().unwrap_or(0));
+            if NOT_EXECUTED.contains(&status) {
+                return Err(self.unusable(&name, "could not be run"));
+            }
+            self.faults.note(format!("{name} exited with status {status}"));
+            exited.extend((!exited.contains(&name)).then_some(name));
+            is_any = true;
+        }
+        Ok(is_any)
+    }
+
+    fn unusable(&self, name: &str, problem: &str) -> Failure {
+        let what = format!("the {name} command {problem}\n{}", self.output(name));
+        Failure::usage(what.trim_end(), "correct the command; it runs in the current directory")
+    }
+
+    fn output(&self, name: &str) -> String {
+        let read = || {
+            let (mut file, mut end) =
+                (std::fs::File::open(self.logs.join(format!("{name}.log")))?, Vec::new());
+            file.seek(io::SeekFrom::Start(file.metadata()?.len().saturating_sub(OUTPUT_BYTES_MAX)))?;
+            file.take(OUTPUT_BYTES_MAX).read_to_end(&mut end).map(|_| end)
+        };
+        String::from_utf8_lossy(&read().unwrap_or_default()).into_owned()
+    }
+}

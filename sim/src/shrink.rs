@@ -1,0 +1,21 @@
+//! Finds few faults that still cause a failure, by delta debugging (Zeller, Hildebrandt: "Simplifying and
+//! isolating failure-inducing input", 2002).
+
+/// Removes ever smaller groups from `kept`, as long as the rest fails.
+pub(crate) fn shrink<T: Clone + PartialEq, E>(
+    mut kept: Vec<T>,
+    mut fails: impl FnMut(&[T]) -> Result<bool, E>,
+) -> Result<Vec<T>, E> {
+    let mut part = kept.len().div_ceil(2);
+    while part > 0 && !kept.is_empty() {
+        let mut has_removed = false;
+        for chunk in kept.clone().chunks(part) {
+            let fewer: Vec<T> = kept.iter().filter(|one| !chunk.contains(one)).cloned().collect();
+            if fails(&fewer)? {
+                (kept, has_removed) = (fewer, true);
+            }
+        }
+        part = if has_removed { part.min(kept.len()) } else { part / 2 };
+    }
+    Ok(kept)
+}

@@ -1,0 +1,121 @@
+//! `quorate chaos`, with shell scripts as its workers and checks. `tests/chaos/` has workers in other languages.
+
+use std::fs;
+use std::path::Path;
+
+use rustix::process::{Pid, Signal, test_kill_process};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::harness::{Command, QUORATE, s, until};
+
+const SETUP: &str = "$Q queue create orders --max-length 100";
+/// It writes each order down before it acknowledges it.
+const WORKER: &str = r#"exec $Q receive orders >> "$QUORATE_CHAOS_DIR/charged""#;
+/// Publishes four orders, and waits until they are acknowledged.
+const WORK: &str = r#"set -e
+for n in 1 2 3 4; do until $Q publish orders "<b>order-$n" --id $n; do sleep 0.2; done; sleep 0.3; done
+until $Q stat orders -o json | grep -q '"length":0'; do sleep 0.1; done
+charged() { grep -o 'order-[0-9]' "$QUORATE_CHAOS_DIR/charged"; }
+"#;
+
+fn chaos(dir: &TempDir, args: &[&str]) -> Command {
+    let command = Command::new("http://127.0.0.1:1", &[&["chaos"], args].concat());
+    command.env("Q", Path::new(QUORATE)).current_dir(dir.path()).timeout(s(300))
+}
+
+fn with_orders(dir: &TempDir, flags: &[&str], verdict: &str) -> Command {
+    let check = format!("{WORK}{verdict}");
+    chaos(dir, &[flags, &["--setup", SETUP, "--worker", WORKER, "--", "sh", "-c", &check]].concat())
+}
+
+fn directory() -> TempDir {
+    tempfile::tempdir().expect("a temporary directory")
+}
+
+#[test]
+fn double_charge_is_reduced_to_one_kill_and_reported_with_the_status_of_the_check() {
+    let (dir, once) = (directory(), r#"[ "$(charged | wc -l)" = 4 ] || exit 42"#);
+    let run = with_orders(&dir, &["--only", "kill-before-ack"], once).run();
+    assert_eq!(run.code, 42, "{}", run.stderr);
+    let at = |text| run.stdout.find(text).unwrap_or_else(|| panic!("no {text:?} in {}", run.stdout));
+    assert!(
+        at("delivered to") < at("FAULT: workers killed just before") && at("FAULT") < at("delivered again")
+    );
+
+    let file = |name| fs::read_to_string(dir.path().join("quorate-chaos").join(name)).expect("a report");
+    assert!(file("report.html").contains("&lt;b&gt;order-") && !file("report.html").contains("<b>"));
+    let report: Value = serde_json::from_str(&file("report.json")).expect("JSON");
+    assert_eq!(report["faults"].as_array().map(Vec::len), Some(1), "{report}");
+    let again = report["command"].as_str().expect("a command").replacen("quorate", "$Q", 1);
+    let again = Command::of("sh", "", &["-c", &again]).env("Q", Path::new(QUORATE)).current_dir(dir.path());
+    assert_eq!(again.timeout(s(300)).run().code, 42);
+}
+
+#[test]
+fn every_fault_is_injected_and_an_idempotent_worker_passes() {
+    let dir = directory();
+    for kind in [
+        "kill-before-ack",
+        "kill-after-ack",
+        "lose-response",
+        "pause-worker",
+        "kill-leader",
+        "isolate-leader",
+        "fill-queue",
+    ] {
+        let flags = ["--faults", &format!("{kind}@2:500ms"), "-o", "json"];
+        let run = with_orders(&dir, &flags, r#"[ "$(charged | sort -u | wc -l)" = 4 ]"#).run().ok();
+        let summary: Value = serde_json::from_str(&run.stdout).expect("JSON");
+        assert_eq!(summary["faults_injected"], 1, "{kind}: {}", run.stderr);
+    }
+}
+
+#[test]
+fn mistakes_in_the_commands_are_named() {
+    let dir = directory();
+    for (args, code, phrase) in [
+        (&["--worker", "no-such-worker", "--", "sleep", "100"][..], 2, "no-such-worker"),
+        (&["--", "no-such-check"], 127, "no-such-check"),
+        (&["--setup", "echo no database; exit 1", "--", "true"], 2, "no database"),
+        (&["--timeout", "1s", "--", "sleep", "100"], 3, "timed out without any fault"),
+        (&["--worker", "sleep 100", "--", "true"], 0, "nothing was tested"),
+    ] {
+        let run = chaos(&dir, args).run();
+        assert!(run.code == code && run.stderr.contains(phrase), "{args:?}: {} {}", run.code, run.stderr);
+    }
+}
+
+#[test]
+fn no_process_survives_an_interruption_or_a_kill() {
+    // Only a process that is not killed outright can look for descendants in other sessions.
+    for (signal, launcher) in [(Signal::INT, "setsid"), (Signal::KILL, "")] {
+        let dir = directory();
+        let worker = format!("{launcher} sleep 600 & echo $! $$ > tmp; mv tmp pids; exec sleep 600");
+        let command = chaos(&dir, &["--worker", &worker, "--", "sleep", "600"]);
+        let running = command.env("TMPDIR", dir.path()).start();
+        let pids = until("the worker starts", s(60), || fs::read_to_string(dir.path().join("pids")).ok());
+        running.signal(signal);
+        running.wait();
+        for pid in pids.split_whitespace() {
+            let is_zombie =
+                || fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|it| it.contains(") Z"));
+            let id = pid.parse().ok().and_then(Pid::from_raw).expect("a process id");
+            until("the process ends", s(30), || {
+                (test_kill_process(id).is_err() || is_zombie()).then_some(())
+            });
+        }
+    }
+}
+
+#[test]
+fn test_cluster_answers_each_line_and_stops_at_the_end_of_its_input() {
+    let input = b"\xef\xbb\xbfleader\r\nadvance 24h\npartition n9\nexplode\nkill-leader";
+    let run = Command::new("", &["test-cluster"]).stdin(input).run().ok();
+    let lines: Vec<Value> =
+        run.stdout.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
+    for (line, key) in lines.iter().zip(["amqp_url", "node", "now_ms", "error", "error", "node"]) {
+        assert!(line.get(key).is_some(), "no {key} in {line}");
+    }
+    assert_eq!(lines.len(), 6);
+}
