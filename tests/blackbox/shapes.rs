@@ -412,6 +412,8 @@ fn every_json_command_has_a_pinned_schema() {
     pinned.extend(["shard show", "shard move", "shard refound"].map(Into::into));
     // `definitions.rs` has these.
     pinned.extend(["export".into(), "import".into()]);
+    // `user_chaos.rs` has this.
+    pinned.insert("chaos".into());
     assert_eq!(found, pinned);
 }
 

@@ -46,6 +46,8 @@ fn double_charge_is_reduced_to_one_kill_and_reported_with_the_status_of_the_chec
     let file = |name| fs::read_to_string(dir.path().join("quorate-chaos").join(name)).expect("a report");
     assert!(file("report.html").contains("&lt;b&gt;order-") && !file("report.html").contains("<b>"));
     let report: Value = serde_json::from_str(&file("report.json")).expect("JSON");
+    let keys = "affected command events_omitted faults output passed seed status timed_out timeline";
+    assert!(keys.split(' ').all(|key| report.get(key).is_some()), "{report}");
     assert_eq!(report["faults"].as_array().map(Vec::len), Some(1), "{report}");
     let again = report["command"].as_str().expect("a command").replacen("quorate", "$Q", 1);
     let again = Command::of("sh", "", &["-c", &again]).env("Q", Path::new(QUORATE)).current_dir(dir.path());
