@@ -1,0 +1,17 @@
+"""Writes an invoice for each order."""
+
+import os
+import time
+
+from celery import Celery
+
+from common import sql
+
+app = Celery(broker=os.environ["QUORATE_AMQP_URL"])
+
+
+# Bug: by default, Celery acknowledges a task when it starts.
+@app.task(name="invoice")
+def invoice(order: int) -> None:
+    time.sleep(0.2)  # stands for rendering the document
+    sql("INSERT OR IGNORE INTO invoices VALUES (?)", order)

@@ -1,0 +1,3 @@
+from common import sql
+
+sql("CREATE TABLE invoices (order_id INTEGER PRIMARY KEY)")

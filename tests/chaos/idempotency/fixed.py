@@ -1,0 +1,20 @@
+"""Charges each order."""
+
+import quorate
+from common import sql
+
+
+def charge(order: int, cents: int, idempotency_key: str | None = None) -> None:
+    """Stands for a payment provider, which ignores a request whose key it has seen."""
+    sql("INSERT OR IGNORE INTO charges VALUES (?, ?, ?)", order, cents, idempotency_key)
+
+
+with quorate.Client() as client:
+
+    @client.queue("orders").worker()
+    def pay(job: quorate.Job[dict[str, int]]) -> None:
+        order = job.value
+        # Fix: every delivery of an order has the same key.
+        charge(order["id"], order["cents"], idempotency_key=f"order-{order['id']}")
+
+    pay.run()

@@ -1,0 +1,17 @@
+// Moves each order from one status to the next. A repeated event changes nothing.
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Client } from '@quorate/client';
+import { sql } from '../common.mjs';
+
+const events = new Client().queue<{ order: number; from: string; to: string }>('events');
+// Bug: one handler at a time keeps the order only until a message has to be delivered again.
+await events.create();
+
+const worker = events.worker(
+  async ({ value: { order, from, to } }) => {
+    await sleep(30); // stands for a call to the warehouse
+    sql('UPDATE orders SET status = ? WHERE id = ? AND status = ?', to, order, from);
+  },
+  { concurrency: 1 },
+);
+await worker.done;

@@ -1,0 +1,13 @@
+// Reserves the goods of each order, and requests its shipment.
+import { Client } from '@quorate/client';
+import { sql } from '../common.mjs';
+
+const client = new Client();
+const shipments = client.queue<number>('shipments');
+
+const worker = client.queue<number>('orders').worker(async (job) => {
+  sql('INSERT OR IGNORE INTO reservations VALUES (?)', job.value);
+  // Fix: the publish and the acknowledgement apply together, or not at all.
+  return job.transaction().publish(shipments, job.value);
+});
+await worker.done;
