@@ -1,4 +1,5 @@
-//! `quorate chaos`, with shell scripts as its workers and checks. `tests/chaos/` has workers in other languages.
+//! `quorate chaos`, with shell scripts as its workers and checks. `tests/chaos/` has workers in other
+//! languages.
 
 use std::fs;
 use std::path::Path;
@@ -10,8 +11,8 @@ use tempfile::TempDir;
 use crate::harness::{Command, QUORATE, s, until};
 
 const SETUP: &str = "$Q queue create orders --max-length 100";
-/// It writes each order down before it acknowledges it.
-const WORKER: &str = r#"exec $Q receive orders >> "$QUORATE_CHAOS_DIR/charged""#;
+/// It writes each order down before it acknowledges it. `timeout` moves it to another process group.
+const WORKER: &str = r#"timeout 600 $Q receive orders >> "$QUORATE_CHAOS_DIR/charged"; exit"#;
 /// Publishes four orders, and waits until they are acknowledged.
 const WORK: &str = r#"set -e
 for n in 1 2 3 4; do until $Q publish orders "<b>order-$n" --id $n; do sleep 0.2; done; sleep 0.3; done
@@ -39,6 +40,7 @@ fn double_charge_is_reduced_to_one_kill_and_reported_with_the_status_of_the_chec
     let run = with_orders(&dir, &["--only", "kill-before-ack"], once).run();
     assert_eq!(run.code, 42, "{}", run.stderr);
     let at = |text| run.stdout.find(text).unwrap_or_else(|| panic!("no {text:?} in {}", run.stdout));
+    assert!(at("published") < at("delivered to"));
     assert!(
         at("delivered to") < at("FAULT: workers killed just before") && at("FAULT") < at("delivered again")
     );
@@ -46,7 +48,7 @@ fn double_charge_is_reduced_to_one_kill_and_reported_with_the_status_of_the_chec
     let file = |name| fs::read_to_string(dir.path().join("quorate-chaos").join(name)).expect("a report");
     assert!(file("report.html").contains("&lt;b&gt;order-") && !file("report.html").contains("<b>"));
     let report: Value = serde_json::from_str(&file("report.json")).expect("JSON");
-    let keys = "affected command events_omitted faults output passed seed status timed_out timeline";
+    let keys = "affected command events_omitted exited faults output passed seed status timed_out timeline";
     assert!(keys.split(' ').all(|key| report.get(key).is_some()), "{report}");
     assert_eq!(report["faults"].as_array().map(Vec::len), Some(1), "{report}");
     let again = report["command"].as_str().expect("a command").replacen("quorate", "$Q", 1);
@@ -74,10 +76,27 @@ fn every_fault_is_injected_and_an_idempotent_worker_passes() {
 }
 
 #[test]
+fn worker_in_another_process_group_is_killed_too() {
+    let dir = directory();
+    let worker = "setsid -w sh -c 'echo $$ >> pids; exec $Q receive orders'; exit";
+    let verdict = r#"until [ "$(wc -l < pids)" = 2 ]; do sleep 0.1; done
+        ! grep -qs 'State:.[RST]' "/proc/$(head -n 1 pids)/status""#;
+    let check = format!("{WORK}{verdict}");
+    chaos(
+        &dir,
+        &["--faults", "kill-after-ack:0", "--setup", SETUP, "--worker", worker, "--", "sh", "-c", &check],
+    )
+    .run()
+    .ok();
+}
+
+#[test]
 fn mistakes_in_the_commands_are_named() {
     let dir = directory();
     for (args, code, phrase) in [
         (&["--worker", "no-such-worker", "--", "sleep", "100"][..], 2, "no-such-worker"),
+        (&["--worker", "echo typo; exit 1", "--", "sleep", "100"], 2, "keeps exiting with status 1"),
+        (&["--", "sleep 1"], 127, "without quotes"),
         (&["--", "no-such-check"], 127, "no-such-check"),
         (&["--setup", "echo no database; exit 1", "--", "true"], 2, "no database"),
         (&["--timeout", "1s", "--", "sleep", "100"], 3, "timed out without any fault"),
@@ -89,16 +108,17 @@ fn mistakes_in_the_commands_are_named() {
 }
 
 #[test]
-fn no_process_survives_an_interruption_or_a_kill() {
-    // Only a process that is not killed outright can look for descendants in other sessions.
-    for (signal, launcher) in [(Signal::INT, "setsid"), (Signal::KILL, "")] {
+fn no_process_or_directory_survives_an_interruption_or_a_kill() {
+    for signal in [Signal::INT, Signal::KILL] {
         let dir = directory();
-        let worker = format!("{launcher} sleep 600 & echo $! $$ > tmp; mv tmp pids; exec sleep 600");
-        let command = chaos(&dir, &["--worker", &worker, "--", "sleep", "600"]);
+        let worker = "(setsid sleep 600 & echo $! $$ > tmp); mv tmp pids; exec sleep 600";
+        let command = chaos(&dir, &["--worker", worker, "--", "sleep", "600"]);
         let running = command.env("TMPDIR", dir.path()).start();
         let pids = until("the worker starts", s(60), || fs::read_to_string(dir.path().join("pids")).ok());
         running.signal(signal);
         running.wait();
+        let files = || fs::read_dir(dir.path()).expect("a directory").count();
+        until("the run's directory is deleted", s(30), || (files() == 1).then_some(()));
         for pid in pids.split_whitespace() {
             let is_zombie =
                 || fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|it| it.contains(") Z"));

@@ -36,13 +36,15 @@ def programs(example, version):
 @pytest.fixture
 def chaos(tmp_path):
     def run(*arguments):
-        command = [os.environ["QUORATE_BIN"], "chaos", "-o", "json", "--report-dir", tmp_path, *arguments]
+        command = [os.environ["QUORATE_BIN"], "chaos", "-o", "json", *arguments]
+        if "--report-dir" not in arguments:
+            command[2:2] = ["--report-dir", tmp_path]
         done = subprocess.run(command, stdout=subprocess.PIPE, text=True)
         report = json.loads(done.stdout)
         if not report["passed"]:
             # Only the check's verdict counts, not a timeout or a crash.
             assert done.returncode == report["status"] == WRONG_RESULT, done.stdout
-            assert not any("exited with status" in event["text"] for event in report["timeline"]), done.stdout
+            assert not report["exited"], done.stdout
         return report
 
     return run

@@ -76,7 +76,7 @@ impl TestCluster {
         assert!((1..=9).contains(&nodes), "a test cluster must have 1 to 9 nodes");
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
         let runtime = runtime.expect("failed to start the test cluster's runtime");
-        let starting = runtime.spawn(Nodes::start(nodes, Components::system()));
+        let starting = runtime.spawn(Nodes::start(nodes, Components::system(), std::env::temp_dir()));
         let nodes = starting.await.expect("node startup panicked").expect("failed to start the nodes");
         Self { endpoints: nodes.endpoints(), nodes: Arc::new(nodes), runtime: Some(runtime) }
     }

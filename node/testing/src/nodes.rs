@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,8 +43,9 @@ pub struct Nodes {
 
 impl Nodes {
     /// Starts them with these components, except for clock and transport, and waits for a leader.
-    pub async fn start(count: usize, parts: Components) -> io::Result<Self> {
-        let data = tempfile::Builder::new().prefix("quorate-test-").tempdir()?;
+    /// Their data is in a new directory below `parent`.
+    pub async fn start(count: usize, parts: Components, parent: PathBuf) -> io::Result<Self> {
+        let data = tempfile::Builder::new().prefix("quorate-test-").tempdir_in(parent)?;
         let (network, clock, mut configs) =
             (Arc::<Network>::default(), Arc::<Movable>::default(), Vec::new());
         for node in 0..count {

@@ -57,8 +57,8 @@ impl Explorer {
         Self { seeds, timeout: Duration::from_secs(300), minimises: true }
     }
 
-    /// Sets the wall-clock time after which a seed is killed and fails. That catches code that blocks or loops
-    /// without awaiting, which stops simulated time.
+    /// Sets the wall-clock time after which a seed is killed and fails. That catches code that blocks or
+    /// loops without awaiting, which stops simulated time.
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
@@ -70,11 +70,11 @@ impl Explorer {
         Self { minimises, ..self }
     }
 
-    /// Runs `test` for each seed until one fails, and prints the lowest failing seed. Set `QUORATE_SIM_SEED` to
-    /// rerun a single seed, and `QUORATE_SIM_FAULTS` to inject only some of its faults.
+    /// Runs `test` for each seed until one fails, and prints the lowest failing seed. Set `QUORATE_SIM_SEED`
+    /// to rerun a single seed, and `QUORATE_SIM_FAULTS` to inject only some of its faults.
     ///
-    /// Each seed re-executes the current binary with the same arguments, so call this at the start of `main`. The
-    /// exit code is 0 if all seeds pass, 1 if one fails, and 2 if they cannot be run.
+    /// Each seed re-executes the current binary with the same arguments, so call this at the start of `main`.
+    /// The exit code is 0 if all seeds pass, 1 if one fails, and 2 if they cannot be run.
     pub fn run(self, test: impl FnOnce(u64) -> Result<(), Failure> + Send) -> ExitCode {
         let searched = match std::env::var(SEED).map(|seed| seed.parse()) {
             Ok(Ok(seed)) => run_one(seed, test),

@@ -1,5 +1,5 @@
-//! Injects a plan's faults, one at a time. The leader's interceptor starts each at the command that it is aimed
-//! at, and [`Faults::finish`] ends it.
+//! Injects a plan's faults, one at a time. The leader's interceptor starts each at the command that it is
+//! aimed at, and [`Faults::finish`] ends it.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -91,11 +91,14 @@ impl Faults {
 
     /// Whether a fault has killed the workers, and will restart them.
     pub(super) fn is_killing(&self) -> bool {
-        self.is_active(Kind::KillBeforeAck) || self.is_active(Kind::KillAfterAck)
+        let kills = |it: &Active| matches!(it.fault.kind, Kind::KillBeforeAck | Kind::KillAfterAck);
+        self.progress.lock().active.as_ref().is_some_and(kills)
     }
 
-    fn is_active(&self, kind: Kind) -> bool {
-        self.progress.lock().active.as_ref().is_some_and(|active| active.fault.kind == kind)
+    fn loses_responses(&self) -> bool {
+        let lasts =
+            |it: &Active| it.fault.kind == Kind::LoseResponse && it.since.elapsed() < it.fault.duration;
+        self.progress.lock().active.as_ref().is_some_and(lasts)
     }
 
     pub(super) fn note(&self, text: impl Into<String>) {
@@ -174,7 +177,7 @@ impl Faults {
         match self.trigger(&occurred, "", [acknowledged, published].concat()) {
             Some(Kind::PauseWorker) => answer,
             Some(_) => Err(NotDone::Unknown),
-            None if is_publish && self.is_active(Kind::LoseResponse) => Err(NotDone::Unknown),
+            None if is_publish && self.loses_responses() => Err(NotDone::Unknown),
             None => answer,
         }
     }
@@ -214,7 +217,7 @@ impl Faults {
                 stage.workers_gateway.start()?;
                 stage.checks_gateway.start()?;
                 sleep(fault.duration).await;
-                stage.end_abandoned(&sessions.without_one_shots(), since).await;
+                stage.end_abandoned(sessions, since).await;
             }
             Kind::PauseWorker => {
                 sleep(fault.duration).await;

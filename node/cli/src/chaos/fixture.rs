@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use super::gateway::Gateway;
+use super::process::Workspace;
 use crate::output::print_json;
 use crate::stop::Stop;
 use crate::{Failure, build_info, units};
@@ -42,7 +43,9 @@ pub(super) fn not_started(error: io::Error) -> Failure {
 
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let mut stop = Stop::with_hangup()?;
-    let nodes = Nodes::start(args.nodes.into(), components()).await.map_err(not_started)?;
+    let workspace = Workspace::new().map_err(not_started)?;
+    let nodes =
+        Nodes::start(args.nodes.into(), components(), workspace.path().into()).await.map_err(not_started)?;
     let outcome = tokio::select! {
         biased;
         () = stop.asked() => Ok(()),
@@ -83,7 +86,7 @@ async fn answer(nodes: &Nodes, line: &str) -> io::Result<Value> {
         _ => {
             let known = "leader, kill-leader, partition NODE..., heal, expire-leases and advance DURATION";
             return Err(io::Error::other(format!(
-                "unknown command {:?}; the commands are {known}",
+                "invalid command {:?}; the commands are {known}",
                 line.trim()
             )));
         }

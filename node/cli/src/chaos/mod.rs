@@ -28,6 +28,9 @@ use report::Report;
 use trial::Trial;
 
 const TIMEOUT: &str = "2m";
+const REPORT_DIR: &str = "quorate-chaos";
+/// After a signal, the time to clean up and report. Output that nobody reads could block that for ever.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a reduced plan is run again, to see how reliably it fails.
 const CONFIRMATIONS: u32 = 2;
 
@@ -41,13 +44,15 @@ Examples:
     quorate chaos --faults kill-leader --setup 'quorate queue create q' -- quorate publish q hello
 
 With your own programs: quorate chaos --seeds 20 --worker 'python worker.py' -- pytest
-Each run has a new three-node cluster on loopback. The commands find it in QUORATE_ENDPOINT, QUORATE_HTTP_URL
-and QUORATE_AMQP_URL, and get an empty directory in QUORATE_CHAOS_DIR. The check must publish the work, wait
-until it is done, and verify the result. The exit status is the check's, or 3 if it timed out.
+
+Each run has a new three-node cluster on loopback. The commands find it in QUORATE_ENDPOINT, \
+QUORATE_HTTP_URL and QUORATE_AMQP_URL, and get an empty directory in QUORATE_CHAOS_DIR. The check must \
+publish the work, wait until it is done, and verify the result. The exit status is the check's, or 3 if it \
+timed out.
 ")]
 pub(crate) struct Args {
     /// Shell command of a worker, which is restarted whenever it exits. Can be repeated
-    #[arg(long, value_name = "COMMAND")]
+    #[arg(long, value_name = "COMMAND", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     worker: Vec<String>,
     /// Shell command that prepares each run, before the workers start and without faults
     #[arg(long, value_name = "COMMAND")]
@@ -61,7 +66,8 @@ pub(crate) struct Args {
     /// Draw only these kinds of fault
     #[arg(long, value_name = "KIND,…", value_delimiter = ',')]
     only: Vec<Kind>,
-    /// Run this plan instead of a seed's, such as kill-before-ack@3,kill-leader@1:500ms, or none
+    /// Run this plan instead of a seed's, such as kill-before-ack@3,kill-leader@1:500ms, or none. @3 means
+    /// the third message that can trigger the fault; docs/chaos.md explains the durations
     #[arg(long, value_name = "PLAN", conflicts_with_all = ["seed", "seeds", "only"])]
     faults: Option<Plan>,
     /// Run each plan up to this many times, until it fails
@@ -74,7 +80,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "DURATION", default_value = TIMEOUT, value_parser = time_limit)]
     timeout: Duration,
     /// Directory for report.json and report.html, which are written after a failure
-    #[arg(long, value_name = "DIR", default_value = "quorate-chaos")]
+    #[arg(long, value_name = "DIR", default_value = REPORT_DIR)]
     report_dir: PathBuf,
     /// Show the commands' output as it is written, instead of keeping it for the report
     #[arg(short, long)]
@@ -105,6 +111,9 @@ impl Args {
         if Ok(self.timeout) != duration(TIMEOUT) {
             flag("--timeout", format!("{}ms", self.timeout.as_millis()));
         }
+        if self.report_dir.as_os_str() != REPORT_DIR {
+            flag("--report-dir", self.report_dir.display().to_string());
+        }
         self.setup.iter().for_each(|line| flag("--setup", line.clone()));
         self.worker.iter().for_each(|line| flag("--worker", line.clone()));
         words.push("--".into());
@@ -121,6 +130,12 @@ struct Search {
 
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     process::adopt_orphans().map_err(fixture::not_started)?;
+    let mut stop = Stop::with_hangup()?;
+    tokio::spawn(async move {
+        stop.asked().await;
+        tokio::time::sleep(EXIT_TIMEOUT).await;
+        std::process::exit(130);
+    });
     let kinds = if args.only.is_empty() { Kind::value_variants().into() } else { args.only.clone() };
     let (mut search, mut runs, mut injected) = (Search { args, stop: Stop::with_hangup()? }, 0, 0);
     let Args { seed: first, seeds, repeat, output, .. } = search.args;
@@ -139,8 +154,9 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     }
     if injected == 0 && given != Some(Plan::default()) {
         warn(
-            "no fault was injected, so nothing was tested. Check that the commands use QUORATE_ENDPOINT, \
-             QUORATE_HTTP_URL or QUORATE_AMQP_URL, and that the check waits for the work; or try more --seeds",
+            "no fault was injected, so nothing was tested. Check that workers are given with --worker, that the \
+             commands use QUORATE_ENDPOINT, QUORATE_HTTP_URL or QUORATE_AMQP_URL, and that the check waits for \
+             the work; or try more --seeds",
         );
     }
     match output {
@@ -158,8 +174,12 @@ impl Search {
             trial.status.map_or("TIMED OUT", |status| if status == 0 { "passed" } else { "FAILED" });
         let exited =
             Vec::from_iter(trial.exited.iter().map(|name| format!("; {name} exited and was restarted")));
-        let seconds = trial.took.as_secs_f32();
-        note(&format!("{label}: {verdict} in {seconds:.1} s; faults: {}{}", trial.injected, exited.concat()));
+        let skipped = match plan.0.len() - trial.injected.0.len() {
+            0 => String::new(),
+            count => format!(" ({count} more not triggered)"),
+        };
+        let (seconds, faults, exited) = (trial.took.as_secs_f32(), &trial.injected, exited.concat());
+        note(&format!("{label}: {verdict} in {seconds:.1} s; faults: {faults}{skipped}{exited}"));
         Ok(trial)
     }
 
@@ -190,23 +210,40 @@ impl Search {
         Ok(is_same)
     }
 
+    /// Whether the plan fails every time. If not, it looks for a duration of its last fault with which it
+    /// does.
+    async fn steady(&mut self, failed: &mut Trial) -> Result<bool, Failure> {
+        let faults = failed.injected.0.clone();
+        let Some((last, earlier)) = faults.split_last() else { return Ok(true) };
+        'plans: for fault in std::iter::once(*last).chain(last.variants()) {
+            let (plan, mut latest) = (Plan([earlier, &[fault]].concat()), None);
+            for _ in 0..CONFIRMATIONS + u32::from(fault != *last) {
+                match self.attempt("confirming", &plan).await? {
+                    trial if trial.status == failed.status => latest = Some(trial),
+                    _ => continue 'plans,
+                }
+            }
+            if let Some(trial) = latest.filter(|trial| trial.injected == plan) {
+                *failed = trial;
+            }
+            return Ok(true);
+        }
+        Ok(false)
+    }
+
     /// Prints and writes the report, and returns the command's failure.
     async fn report(&mut self, seed: Option<u64>, mut trial: Trial) -> Result<Failure, Failure> {
-        let (mut repeat, mut confirmed) = (self.args.repeat, None);
+        let (mut repeat, mut is_reliable) = (self.args.repeat, false);
         if seed.is_some() && !self.args.no_reduce {
             let reducing = async {
                 self.reduce(&mut trial).await?;
-                let mut failures = 0;
-                for _ in (0..CONFIRMATIONS).filter(|_| !trial.injected.0.is_empty()) {
-                    failures += u32::from(self.attempt("confirming", &trial.injected).await?.has_failed());
-                }
-                Ok::<_, Failure>(failures)
+                self.steady(&mut trial).await
             };
             // An interruption still reports what is known.
-            confirmed = reducing.await.inspect_err(|failure| warn(&failure.what)).ok();
+            is_reliable = reducing.await.inspect_err(|failure| warn(&failure.what)).unwrap_or(false);
         }
         if seed.is_some() && !trial.injected.0.is_empty() {
-            repeat = if confirmed == Some(CONFIRMATIONS) { 5 } else { 20 };
+            repeat = if is_reliable { 10 } else { 30 };
         }
         let command = self.args.command_for(&trial.injected, repeat);
         let report = Report::new(seed, &trial, command);
@@ -215,7 +252,7 @@ impl Search {
             Format::Table => print_line(&report.text())?,
         }
         let action = match report.write(&self.args.report_dir) {
-            Ok(path) => format!("the full timeline is in {}", path.display()),
+            Ok(path) => format!("open {} for the full timeline", path.display()),
             Err(error) => format!("choose another --report-dir; the report could not be written: {error}"),
         };
         Ok(Failure { code: trial.status.unwrap_or(3), ..Failure::new(report.headline(), action) })

@@ -10,12 +10,14 @@ use quorate_machine::message::Message;
 use quorate_machine::read;
 use quorate_machine::reply::{Placed, PositionRun, Reply};
 use quorate_storage::state::State;
+use tokio::time::Instant;
 
 use super::timeline::{Kind, Place, Timeline};
 
 /// What a client's command settles and publishes.
-#[derive(Default)]
 pub(super) struct Write {
+    /// Its answer comes after the deliveries that it causes, so the timeline uses this time.
+    proposed: Instant,
     namespace: String,
     pub settles: Vec<(Outcome, Place)>,
     pub batches: Vec<PublishTo>,
@@ -25,7 +27,9 @@ pub(super) struct Write {
 
 impl Write {
     pub(super) fn of(state: &State, op: &Op) -> Option<Self> {
-        let mut write = Self::default();
+        let (proposed, namespace) = (Instant::now(), String::new());
+        let mut write =
+            Self { proposed, namespace, settles: Vec::new(), batches: Vec::new(), identity: None };
         match op {
             Op::Settle(settle) => {
                 let state = state.read();
@@ -100,7 +104,7 @@ impl Write {
                 Outcome::Park => "parked",
                 _ => "released",
             };
-            timeline.add(Kind::Settled, text, vec![place.clone()]);
+            timeline.add_at(self.proposed, Kind::Settled, text, vec![place.clone()]);
         }
         placed.iter().flat_map(|placed| self.record_batch(placed, timeline)).collect()
     }
@@ -123,7 +127,7 @@ impl Write {
                 .and_then(|it| Message::decode(it).ok())
                 .inspect(|message| timeline.describe(&place, message));
             let text = if is_duplicate { "published again, and deduplicated" } else { "published" };
-            timeline.add(Kind::Published, text, vec![place.clone()]);
+            timeline.add_at(self.proposed, Kind::Published, text, vec![place.clone()]);
             places.push(place);
         }
         places

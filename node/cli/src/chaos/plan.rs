@@ -1,5 +1,6 @@
 //! Fault plans: drawn from a seed, and written as text such as `kill-before-ack@3:1s,kill-leader@1:500ms`.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
@@ -24,7 +25,7 @@ pub(super) enum Kind {
     KillLeader,
     /// Cut the leader off from the other nodes during a write
     IsolateLeader,
-    /// Refuse publishes to a queue as if it were full
+    /// Refuse publishes as if their queue were full: in a worker's transaction, or to a queue with a limit
     FillQueue,
 }
 
@@ -79,6 +80,18 @@ impl Plan {
             faults.push(Fault { kind, at, duration: Duration::from_millis(choices[below(choices.len())]) });
         }
         Self(faults)
+    }
+}
+
+impl Fault {
+    /// The same with each other duration that a seed can draw, longest first.
+    pub(super) fn variants(self) -> Vec<Self> {
+        let all = BTreeSet::from_iter(self.kind.durations_ms().iter().map(|ms| Duration::from_millis(*ms)));
+        all.into_iter()
+            .rev()
+            .filter(|it| *it != self.duration)
+            .map(|duration| Self { duration, ..self })
+            .collect()
     }
 }
 

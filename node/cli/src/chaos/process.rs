@@ -1,18 +1,26 @@
-//! Runs the user's commands, each in a process group that ends with it.
+//! Runs the user's commands, and signals each together with all its descendants.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::fs::File;
+use std::fs::{self, File};
 use std::io;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use rustix::process::{Pid, Signal, WaitOptions, kill_process, kill_process_group, waitpgid, waitpid};
+use quorate_node::random::{Random as _, SystemRandom};
+use rustix::process::{
+    Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, waitpgid, waitpid,
+};
+use tempfile::TempDir;
 
-/// Starts a watchdog in the group, and then becomes the command. The watchdog kills the group when our end of
-/// its pipe closes, even if we are killed. While it lives, the group's id cannot go to another process.
+/// Starts a watchdog in the group, and then becomes the command, with the random mark `$1` in its
+/// environment. When our end of its pipe closes, even because we were killed, the watchdog kills the marked
+/// processes and the group. While it lives, the group's id cannot go to another process.
 const WRAPPER: &str = r#"exec 3<&0 </dev/null
-( (trap '' HUP INT TERM; read -r _ <&3; kill -s KILL 0) >/dev/null 2>&1 & )
+( (trap '' HUP INT TERM; read -r _ <&3
+   kill -s KILL $(grep -lsF "$1" /proc/[0-9]*/environ | cut -d/ -f3) 0) >/dev/null 2>&1 & )
+export "$1"; shift
 exec "$@" 3<&-"#;
 
 /// The developer's own credentials and namespace must not reach the temporary cluster.
@@ -30,35 +38,67 @@ const CLEARED: [&str; 9] = [
 
 pub(super) type Environment = Vec<(&'static str, OsString)>;
 
-/// Dropping it kills its processes.
+/// A command and its descendants. Dropping it kills them.
 pub(super) struct Group {
     leader: Child,
+    mark: String,
+    /// Once it is reaped, its id may be another process's.
+    has_ended: bool,
 }
 
 impl Group {
     /// Without a log, the output goes to our standard error.
     pub(super) fn start(command: &[OsString], env: &Environment, log: Option<&Path>) -> io::Result<Self> {
         let output = || -> io::Result<Stdio> {
-            log.map_or_else(
-                || Ok(io::stderr().into()),
-                |log| Ok(File::options().create(true).append(true).open(log)?.into()),
-            )
+            match log {
+                Some(log) => Ok(File::options().create(true).append(true).open(log)?.into()),
+                None => Ok(io::stderr().into()),
+            }
         };
+        let mark = format!("QUORATE_CHAOS_PROCESS={}", quorate_raft::hex(&SystemRandom.id()));
         let mut shell = Command::new("/bin/sh");
-        shell.args(["-c", WRAPPER, "quorate chaos"]).args(command).process_group(0);
+        shell.args(["-c", WRAPPER, "quorate chaos", &mark]).args(command).process_group(0);
         CLEARED.iter().fold(&mut shell, |shell, name| shell.env_remove(format!("QUORATE_{name}")));
         shell.envs(env.iter().cloned()).stdin(Stdio::piped()).stdout(output()?).stderr(output()?);
-        Ok(Self { leader: shell.spawn()? })
+        Ok(Self { leader: shell.spawn()?, mark, has_ended: false })
     }
 
+    /// A signal fails only if its process has ended.
     pub(super) fn signal(&self, signal: Signal) {
-        // It fails only if the group has ended.
-        let _ = kill_process_group(Pid::from_child(&self.leader), signal);
+        let group = Pid::from_child(&self.leader);
+        // At once, because finding the others takes time, and stopped parents still lead to them.
+        let _ = kill_process_group(group, if signal == Signal::KILL { Signal::STOP } else { signal });
+        for other in self.escaped() {
+            let _ = kill_process(other, signal);
+        }
+        let _ = kill_process_group(group, signal);
+    }
+
+    /// Its descendants in other process groups, such as those of `timeout` or of a daemon.
+    fn escaped(&self) -> Vec<Pid> {
+        let (all, group) = (processes(), Pid::from_child(&self.leader).as_raw_pid());
+        let is_marked = |pid| {
+            let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
+            environment.split(|byte| *byte == 0).any(|entry| entry == self.mark.as_bytes())
+        };
+        // An orphan becomes our own child.
+        let is_root = |pid: i32, its: &Process| {
+            its.parent == getpid().as_raw_pid()
+                && (its.group == group || pid == group && !self.has_ended || is_marked(pid))
+        };
+        let mut found = Vec::from_iter(all.iter().filter(|(pid, its)| is_root(**pid, its)).map(|it| *it.0));
+        let mut next = 0;
+        while let Some(parent) = found.get(next).copied() {
+            found.extend(all.iter().filter(|(_, its)| its.parent == parent).map(|it| *it.0));
+            next += 1;
+        }
+        found.into_iter().filter(|pid| all[pid].group != group).filter_map(Pid::from_raw).collect()
     }
 
     /// The exit status as a shell reports it, once the command has ended.
     pub(super) fn status(&mut self) -> Option<u8> {
         let status = self.leader.try_wait().ok().flatten()?;
+        self.has_ended = true;
         Some(status.code().or_else(|| Some(128 + status.signal()?)).unwrap_or(1) as u8)
     }
 }
@@ -71,18 +111,45 @@ impl Drop for Group {
     }
 }
 
+/// A temporary directory that is deleted even if we are killed.
+pub(super) struct Workspace {
+    directory: TempDir,
+    janitor: Child,
+}
+
+impl Workspace {
+    pub(super) fn new() -> io::Result<Self> {
+        let directory = tempfile::Builder::new().prefix("quorate-chaos-").tempdir()?;
+        let mut shell = Command::new("/bin/sh");
+        // The pause lets the watchdogs kill whatever still writes there.
+        shell.args(["-c", r#"read -r _; sleep 1; rm -rf "$0""#]).arg(directory.path()).process_group(0);
+        let janitor = shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+        Ok(Self { directory, janitor })
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        self.directory.path()
+    }
+}
+
+impl Drop for Workspace {
+    fn drop(&mut self) {
+        drop(self.janitor.kill().and_then(|()| self.janitor.wait()));
+    }
+}
+
 pub(super) fn shell(line: &str) -> Vec<OsString> {
     ["/bin/sh", "-c", line].map(OsString::from).into()
 }
 
-/// Makes orphaned descendants our children, so that [`kill_orphans`] finds those that left their group.
+/// Makes orphaned descendants our children, so that we find them.
 pub(super) fn adopt_orphans() -> io::Result<()> {
     #[cfg(target_os = "linux")]
-    rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
+    rustix::process::set_child_subreaper(Some(getpid()))?;
     Ok(())
 }
 
-/// Kills our children in other sessions and groups, such as daemons. `spared` were there before the tests.
+/// Kills and reaps the children that no group has claimed. `spared` were there before the user's commands.
 pub(super) fn kill_orphans(spared: &[Pid]) {
     while let Some(child) = children().into_iter().find(|child| !spared.contains(child)) {
         if kill_process(child, Signal::KILL)
@@ -94,15 +161,25 @@ pub(super) fn kill_orphans(spared: &[Pid]) {
     }
 }
 
-/// Our child processes, on Linux.
 pub(super) fn children() -> Vec<Pid> {
-    let own = std::process::id().to_string();
-    let child = |entry: io::Result<std::fs::DirEntry>| {
+    let own = processes().into_iter().filter(|(_, its)| its.parent == getpid().as_raw_pid());
+    own.filter_map(|(pid, _)| Pid::from_raw(pid)).collect()
+}
+
+struct Process {
+    parent: i32,
+    group: i32,
+}
+
+/// Empty on systems without `/proc`.
+fn processes() -> BTreeMap<i32, Process> {
+    let read = |entry: io::Result<fs::DirEntry>| {
         let entry = entry.ok()?;
-        let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
-        let stat = std::fs::read(entry.path().join("stat")).ok()?;
-        // The fields after the command's name are its state and its parent.
-        (String::from_utf8_lossy(&stat).rsplit_once(") ")?.1.split(' ').nth(1)? == own).then_some(pid)
+        let pid = entry.file_name().to_str()?.parse().ok()?;
+        let stat = String::from_utf8_lossy(&fs::read(entry.path().join("stat")).ok()?).into_owned();
+        // The command's name is followed by its state, its parent and its group.
+        let mut fields = stat.rsplit_once(") ")?.1.split(' ').skip(1).map(|field| field.parse().ok());
+        Some((pid, Process { parent: fields.next()??, group: fields.next()?? }))
     };
-    std::fs::read_dir("/proc").into_iter().flatten().filter_map(child).collect()
+    fs::read_dir("/proc").into_iter().flatten().filter_map(read).collect()
 }

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::timeline::{Content, Event, Kind, Place, Reason};
 use super::trial::Trial;
+use crate::json::printable;
 use crate::terminal::masked;
 use crate::units::many;
 
@@ -37,7 +38,7 @@ impl<'a> Report<'a> {
         let mut followed = Vec::from_iter(affected.keys().copied());
         followed.sort_by_key(|place| affected[place]);
         let direct = affected.values().filter(|reason| **reason != Reason::Redelivered).count();
-        followed.truncate(if direct == 0 { TEXT_MESSAGES_MAX } else { direct.min(TEXT_MESSAGES_MAX) });
+        followed.truncate(direct.clamp(2, TEXT_MESSAGES_MAX));
         Self { seed, trial, command, affected, followed }
     }
 
@@ -65,7 +66,8 @@ impl<'a> Report<'a> {
             return String::new();
         };
         let labels = [("id", id), ("key", key)].into_iter().filter(|(_, value)| !value.is_empty());
-        labels.fold(body.clone(), |all, (name, value)| format!("{all}  {name}: {value}"))
+        let short = |text: &String| printable(text.as_bytes(), 60);
+        labels.fold(short(body), |all, (name, value)| format!("{all}  {name}: {}", short(value)))
     }
 
     pub(super) fn text(&self) -> String {
@@ -98,12 +100,15 @@ impl<'a> Report<'a> {
         if rows.len() > TEXT_EVENTS_MAX {
             let _ = writeln!(text, "  and {} more in the report", rows.len() - TEXT_EVENTS_MAX);
         }
-        let _ = write!(text, "\nTo repeat it:\n  {}\n{TIMING}", self.command);
+        let _ = write!(text, "\nTo repeat it:\n  {}", self.command);
+        if !self.trial.injected.0.is_empty() {
+            let _ = write!(text, "\n{TIMING}");
+        }
         masked(&text).into_owned()
     }
 
     pub(super) fn json(&self) -> Value {
-        let Trial { injected, status, timeline, outputs, .. } = self.trial;
+        let Trial { injected, status, timeline, outputs, exited, .. } = self.trial;
         let messages = self.affected.iter().map(|(place, reason)| {
             json!({"message": place, "reason": reason, "content": timeline.contents.get(*place)})
         });
@@ -117,6 +122,7 @@ impl<'a> Report<'a> {
             "affected": Vec::from_iter(messages),
             "timeline": Vec::from_iter(self.events(|place| self.affected.contains_key(place))),
             "events_omitted": timeline.omitted,
+            "exited": exited,
             "output": BTreeMap::from_iter(outputs.iter().cloned()),
         })
     }
@@ -169,7 +175,7 @@ fn cells(event: &Event) -> [String; 3] {
     let messages = match &event.messages[..] {
         [] => String::new(),
         [only] => only.to_string(),
-        [first, others @ ..] => format!("{first} +{}", others.len()),
+        [first, others @ ..] => format!("{first} and {} more", others.len()),
     };
     let marker = if event.kind == Kind::Fault { "FAULT: " } else { "" };
     [

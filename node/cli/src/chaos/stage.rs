@@ -9,7 +9,6 @@ use parking_lot::Mutex;
 use quorate_machine::command::Detach;
 use quorate_machine::read;
 use quorate_node::shards::ShardId;
-use quorate_node::shards::delivery::one_shot::is_one_shot;
 use quorate_testing::Nodes;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
@@ -43,15 +42,8 @@ pub(super) struct Worker {
     pub is_replacement: bool,
 }
 
-/// Consumer sessions: the shard, the consumer, and whether it is that of a receive over HTTP.
-pub(super) struct Sessions(Vec<(ShardId, u64, bool)>);
-
-impl Sessions {
-    /// Those have no connection that shows whether their worker is alive.
-    pub(super) fn without_one_shots(&self) -> Self {
-        Self(self.0.iter().copied().filter(|(.., is_one_shot)| !is_one_shot).collect())
-    }
-}
+/// Consumer sessions, by shard.
+pub(super) struct Sessions(Vec<(ShardId, u64)>);
 
 impl Stage {
     pub(super) fn new(
@@ -131,21 +123,19 @@ impl Stage {
     pub(super) fn sessions(&self) -> Sessions {
         let of_shard = |(_, shard): (usize, quorate_node::shards::Shard)| {
             let consumers = read::consumers(&shard.state().read()).unwrap_or_default();
-            consumers.into_iter().map(move |it| (shard.id(), it.consumer, is_one_shot(&it)))
+            consumers.into_iter().map(move |it| (shard.id(), it.consumer))
         };
         Sessions(self.nodes.leaders().into_iter().flat_map(of_shard).collect())
     }
 
     /// Ends those of these sessions that have lost their worker, as their timeout would do later. That costs
-    /// their messages no attempt.
+    /// their messages no attempt. A receive over HTTP has no stream to lose, so its lease runs out by itself.
     pub(super) async fn end_abandoned(&self, sessions: &Sessions, since: Instant) {
         sleep(RECONNECT.saturating_sub(since.elapsed())).await;
         for (_, shard) in self.nodes.leaders() {
             let consumers = read::consumers(&shard.state().read()).unwrap_or_default();
-            for one in
-                consumers.iter().filter(|it| sessions.0.contains(&(shard.id(), it.consumer, is_one_shot(it))))
-            {
-                if one.is_away || is_one_shot(one) {
+            for one in consumers.iter().filter(|it| sessions.0.contains(&(shard.id(), it.consumer))) {
+                if one.is_away {
                     let detach = Detach { consumer: one.consumer, generation: one.generation, died: false };
                     // If this fails, the session ends by its timeout.
                     drop(shard.proposer.propose(detach.into()).await);

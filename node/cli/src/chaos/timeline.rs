@@ -9,12 +9,11 @@ use quorate_terms::partitions::split;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::json::printable;
 use crate::units::ms;
 
 /// Later events are counted but not kept, unless they are faults.
 const EVENTS_MAX: usize = 200_000;
-const BODY_CHARS_MAX: usize = 60;
+const CONTENT_BYTES_MAX: usize = 256;
 
 /// Where a message is stored.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -61,13 +60,15 @@ pub(super) enum Kind {
 
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Event {
+    #[serde(skip)]
+    at: Instant,
     pub at_ms: u64,
     pub kind: Kind,
     pub text: String,
     pub messages: Vec<Place>,
 }
 
-/// The start of a message, for people.
+/// The start of a message, as text.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Content {
     pub id: String,
@@ -85,6 +86,8 @@ pub(super) enum Reason {
     Hit,
     /// Its queue got the same body again after a fault.
     Duplicate,
+    /// It was redelivered after a later message with its key had been settled, or it is that later one.
+    Reordered,
     Redelivered,
 }
 
@@ -102,19 +105,33 @@ impl Timeline {
     }
 
     pub(super) fn add(&mut self, kind: Kind, text: impl Into<String>, messages: Vec<Place>) {
+        self.add_at(Instant::now(), kind, text, messages);
+    }
+
+    pub(super) fn add_at(&mut self, at: Instant, kind: Kind, text: impl Into<String>, messages: Vec<Place>) {
+        let event = Event { at, at_ms: ms(at - self.began), kind, text: text.into(), messages };
+        // A client may repeat a request many times.
+        if self
+            .events
+            .last()
+            .is_some_and(|last| (&last.text, &last.messages) == (&event.text, &event.messages))
+        {
+            return;
+        }
         if self.events.len() >= EVENTS_MAX && kind != Kind::Fault {
             self.omitted += 1;
             return;
         }
-        self.events.push(Event { at_ms: ms(self.began.elapsed()), kind, text: text.into(), messages });
+        self.events.insert(self.events.partition_point(|earlier| earlier.at <= at), event);
     }
 
     pub(super) fn describe(&mut self, place: &Place, message: &Message) {
         if self.contents.len() < EVENTS_MAX && !self.contents.contains_key(place) {
             let mut hasher = DefaultHasher::new();
             (&place.namespace, &place.queue, &message.key, &message.body).hash(&mut hasher);
-            let [id, key, body] =
-                [message.id.as_bytes(), &message.key, &message.body].map(|it| printable(it, BODY_CHARS_MAX));
+            let start =
+                |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(CONTENT_BYTES_MAX)]).into();
+            let [id, key, body] = [message.id.as_bytes(), &message.key, &message.body].map(start);
             self.contents.insert(place.clone(), Content { id, key, body, body_hash: hasher.finish() });
         }
     }
@@ -124,6 +141,7 @@ impl Timeline {
         let mut mark = |place, reason: Reason| {
             found.entry(place).and_modify(|known| *known = reason.min(*known)).or_insert(reason);
         };
+        let mut last_settled = BTreeMap::<_, &Place>::new();
         for event in &self.events {
             is_after_fault |= event.kind == Kind::Fault;
             for place in &event.messages {
@@ -133,6 +151,14 @@ impl Timeline {
                     _ => {}
                 }
                 let Some(content) = self.contents.get(place) else { continue };
+                let lane = (&place.namespace, &place.queue, place.partition, &content.key);
+                match (event.kind, last_settled.get(&lane).filter(|later| later.position > place.position)) {
+                    (Kind::Settled, None) => drop(last_settled.insert(lane, place)),
+                    (Kind::Redelivered, Some(later)) => {
+                        [place, later].into_iter().for_each(|place| mark(place, Reason::Reordered));
+                    }
+                    _ => {}
+                }
                 let original = *first.entry(content.body_hash).or_insert(place);
                 if original != place && is_after_fault && event.kind == Kind::Published {
                     [original, place].into_iter().for_each(|place| mark(place, Reason::Duplicate));

@@ -13,7 +13,7 @@ use super::faults::{Faults, Hook};
 use super::fixture::{components, not_started};
 use super::plan::Plan;
 use super::stage::{POLL, Stage};
-use super::timeline::Timeline;
+use super::timeline::{Kind, Timeline};
 use super::{Args, process};
 use crate::Failure;
 use crate::stop::Stop;
@@ -24,6 +24,9 @@ const RESTART_DELAY: Duration = Duration::from_millis(300);
 const OUTPUT_BYTES_MAX: u64 = 16 << 10;
 /// A shell's statuses for a command that it cannot execute or find.
 const NOT_EXECUTED: [u8; 2] = [126, 127];
+const NOT_FOUND: &str = "failed, because a program is missing or not executable";
+/// A worker that has failed so often before anything was delivered is taken for broken.
+const FAILED_STARTS_MAX: usize = 30;
 
 /// The result of a run.
 pub(super) struct Trial {
@@ -53,13 +56,14 @@ struct Run<'a> {
 }
 
 pub(super) async fn run(args: &Args, plan: &Plan, stop: &mut Stop) -> Result<Trial, Failure> {
+    let (workspace, faults) = (process::Workspace::new().map_err(not_started)?, Arc::new(Faults::new(plan)));
     let (began, spared) = (Instant::now(), process::children());
-    let directory = || tempfile::Builder::new().prefix("quorate-chaos-").tempdir().map_err(not_started);
-    let (scratch, logs, faults) = (directory()?, directory()?, Arc::new(Faults::new(plan)));
+    let (logs, scratch) = (workspace.path(), workspace.path().join("user"));
+    std::fs::create_dir(&scratch).map_err(not_started)?;
     let parts = Components { interceptor: Some(Arc::new(Hook(Arc::clone(&faults)))), ..components() };
-    let nodes = Nodes::start(NODES, parts).await.map_err(not_started)?;
-    let stage = Stage::new(nodes, &args.worker, scratch.path(), Some(logs.path()).filter(|_| !args.verbose));
-    let run = Run { args, stage: Arc::new(stage.map_err(not_started)?), faults, logs: logs.path() };
+    let nodes = Nodes::start(NODES, parts, workspace.path().into()).await.map_err(not_started)?;
+    let stage = Stage::new(nodes, &args.worker, &scratch, Some(logs).filter(|_| !args.verbose));
+    let run = Run { args, stage: Arc::new(stage.map_err(not_started)?), faults, logs };
     let mut exited = Vec::new();
     let status = tokio::select! {
         biased;
@@ -73,6 +77,8 @@ pub(super) async fn run(args: &Args, plan: &Plan, stop: &mut Stop) -> Result<Tri
     let names =
         std::iter::once("check".into()).chain((1..=args.worker.len()).map(|nth| format!("worker-{nth}")));
     let outputs = names.map(|name| (name.clone(), run.output(&name))).collect();
+    exited.sort();
+    exited.dedup();
     Ok(Trial { injected, status: status?, took: began.elapsed(), timeline, outputs, exited })
 }
 
@@ -117,7 +123,12 @@ impl Run<'_> {
             let status = self.stage.check.lock().as_mut().and_then(process::Group::status);
             match status {
                 Some(status) if NOT_EXECUTED.contains(&status) => {
-                    return Err(Failure { code: status, ..self.unusable("check", "could not be run") });
+                    let mut failure = Failure { code: status, ..self.unusable("check", NOT_FOUND) };
+                    if self.args.check[0].as_encoded_bytes().contains(&b' ') {
+                        failure.action =
+                            "give the check and its arguments as separate words, without quotes".into();
+                    }
+                    return Err(failure);
                 }
                 Some(status) => return Ok(Some(status)),
                 None => {}
@@ -134,10 +145,18 @@ impl Run<'_> {
         for mut worker in ended.into_iter().filter(|_| !self.faults.is_killing()) {
             let (name, status) = (format!("worker-{}", worker.index + 1), worker.group.status().unwrap_or(0));
             if NOT_EXECUTED.contains(&status) {
-                return Err(self.unusable(&name, "could not be run"));
+                return Err(self.unusable(&name, NOT_FOUND));
             }
             self.faults.note(format!("{name} exited with status {status}"));
-            exited.extend((!exited.contains(&name)).then_some(name));
+            let is_delivered =
+                || self.faults.timeline.lock().events.iter().any(|it| it.kind == Kind::Delivered);
+            if status != 0
+                && exited.iter().filter(|it| **it == name).count() >= FAILED_STARTS_MAX
+                && !is_delivered()
+            {
+                return Err(self.unusable(&name, &format!("keeps exiting with status {status}")));
+            }
+            exited.push(name);
             is_any = true;
         }
         Ok(is_any)

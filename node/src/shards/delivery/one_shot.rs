@@ -14,8 +14,7 @@ pub fn name(random: [u8; 16]) -> Bytes {
     [PREFIX, &random[PREFIX.len()..]].concat().into()
 }
 
-/// Whether a session is one of these.
-pub fn is_one_shot(session: &ConsumerInfo) -> bool {
+pub(super) fn is_one_shot(session: &ConsumerInfo) -> bool {
     session.session.starts_with(PREFIX)
 }
 
