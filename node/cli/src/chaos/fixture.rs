@@ -19,9 +19,11 @@ use crate::{Failure, build_info, units};
 Examples:
   Start three nodes, kill the leader, skip a day and stop:
     printf 'kill-leader\\nadvance 24h\\n' | quorate test-cluster --nodes 3
+  Cut one node off from the others:
+    printf 'partition n1\\nleader\\n' | quorate test-cluster --nodes 3
 
-It prints the addresses as one line of JSON. Then it answers each line of standard input with a line of JSON,
-which has the key \"error\" if the command failed. At the end of the input, it stops and deletes its data.
+It prints the addresses as one line of JSON. Then it answers each line of standard input with a line of JSON, \
+which has the key \"error\" if the command failed. At the end of the input, it stops and deletes its data. \
 The commands are leader, kill-leader, partition NODE..., heal, expire-leases and advance DURATION.
 ")]
 pub(crate) struct Args {

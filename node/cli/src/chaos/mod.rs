@@ -39,9 +39,11 @@ const CONFIRMATIONS: u32 = 2;
 #[command(after_help = "\
 Examples:
   Check that a publish survives the faults of three seeds:
-    quorate chaos --seeds 3 --setup 'quorate queue create q' -- quorate publish q hello
+    quorate chaos --seeds 3 --setup 'quorate queue create jobs' \\
+      -- quorate publish jobs hello
   Kill the leader during that publish:
-    quorate chaos --faults kill-leader --setup 'quorate queue create q' -- quorate publish q hello
+    quorate chaos --faults kill-leader --setup 'quorate queue create jobs' \\
+      -- quorate publish jobs hello
 
 With your own programs: quorate chaos --seeds 20 --worker 'python worker.py' -- pytest
 
