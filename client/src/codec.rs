@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn rejects_content_meant_for_another_codec() {
+    fn codec_rejects_the_content_types_of_other_codecs() {
         let json = |content_type| Codec::<String>::accepts(&Json, content_type);
         assert!(json("") && json("application/json; charset=utf-8") && json("application/cloudevents+JSON"));
         assert!(json("application/x-www-form-urlencoded"), "the default of curl");

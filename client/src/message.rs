@@ -282,7 +282,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn explicit_partition_is_a_field_on_the_wire_and_is_not_received() {
+    fn explicit_partition_is_encoded_on_publish_but_omitted_from_received_messages() {
         let Message { meta, value } = Message::new(Bytes::new()).partition(1).header("h", "v").partition(0);
         let encoded = Encoder::new("").encode(meta.clone(), value);
         assert_eq!(v1::Message::decode(encoded.clone()).unwrap().partition, Some(0));

@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn connection_that_is_closed_for_its_load_is_retried() {
+    fn http2_resource_exhausted_error_is_retried_as_overload() {
         let verdict = judge(&Status::resource_exhausted("h2 protocol error: http2 error"));
         assert!(matches!(verdict, Verdict::Again { applied: true, busy: true, .. }), "{verdict:?}");
     }

@@ -78,7 +78,7 @@ fn a_slow_reader_gets_each_message_once() {
 
 /// Whoever only looks holds what it sees, and gives it back.
 #[tokio::test]
-async fn inspecting_messages_does_not_park_them() {
+async fn receive_with_no_ack_extends_its_leases_and_releases_them_on_exit() {
     let cluster = TestCluster::start().await;
     let command = |args: &[&str]| Command::new(&cluster.endpoints().join(","), args);
     command(&["queue", "create", "q", "--lease", "6s", "--max-attempts", "1"]).run().ok();
@@ -97,7 +97,7 @@ async fn inspecting_messages_does_not_park_them() {
 /// Numbers that would be rounded, subjects that no pattern means, times and durations that can be read in two
 /// ways: all are refused with what to write instead.
 #[test]
-fn ambiguous_input_is_rejected() {
+fn ambiguous_ids_subjects_times_and_durations_are_rejected() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let id = b"{\"id\":18446744073709551617}\n";
@@ -179,7 +179,7 @@ async fn zero_ttl_is_either_rejected_or_means_no_expiry() {
 
 /// Times have one limit, whichever way they are given: who is beyond it meant another unit.
 #[test]
-fn a_time_in_microseconds_is_refused() {
+fn delivery_time_too_far_in_the_future_is_rejected() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.quorate(&["publish", "q", "m", "--delay", "1h"]).ok();

@@ -201,7 +201,7 @@ fn receive_command_prints_and_acks_the_requested_number_of_messages() {
 
 /// Like `tail -f`: goes on until it is asked to stop, and what it has printed is done.
 #[test]
-fn receive_follow_ends_with_a_signal() {
+fn receive_with_the_follow_flag_runs_until_sigint_and_acks_what_it_printed() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let follower = cluster.command(&["receive", "q", "--follow", "--body"]).start();

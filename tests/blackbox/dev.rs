@@ -60,7 +60,7 @@ fn dev_server_keeps_its_data_when_restarted_on_another_listen_address() {
 
 #[test]
 #[ignore = "full tier: needs root"]
-fn listen_on_all_addresses_serves_clients_but_not_peers() {
+fn dev_server_listening_on_all_addresses_exposes_client_ports_but_not_the_peer_port() {
     Network::around(|_| {
         let scratch = tempfile::tempdir().unwrap();
         let dev = Dev::start(
@@ -82,7 +82,7 @@ fn listen_on_all_addresses_serves_clients_but_not_peers() {
 }
 
 #[test]
-fn dev_warns_if_it_starts_fewer_nodes_than_are_stored_and_stops_quietly() {
+fn dev_cluster_stops_without_warnings_but_warns_if_restarted_with_fewer_nodes() {
     let scratch = tempfile::tempdir().unwrap();
     let flags = ["--data-dir", scratch.path().to_str().unwrap()];
     let first = Dev::start(3, &flags, scratch.path());
@@ -101,7 +101,7 @@ fn dev_warns_if_it_starts_fewer_nodes_than_are_stored_and_stops_quietly() {
 }
 
 #[test]
-fn secure_dev_quotes_paths_and_names_a_token_file_that_does_not_match() {
+fn secure_dev_server_prints_a_quoted_token_path_and_reports_a_missing_token_file() {
     let scratch = tempfile::tempdir().unwrap();
     let dir = scratch.path().join("my data");
     let flags = ["--secure", "--data-dir", dir.to_str().unwrap()];

@@ -110,7 +110,7 @@ fn runbook_commands_parse() {
 }
 
 #[test]
-fn partition_examples_create_and_raise_a_queue() {
+fn documented_partition_commands_create_a_queue_and_add_partitions() {
     let cluster = Cluster::start(1, &[]);
     let blocks = fenced(&page("docs/partitions.md")).into_iter().filter(|block| block.language == "sh");
     for line in blocks.flat_map(|block| block.lines) {

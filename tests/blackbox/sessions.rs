@@ -247,7 +247,7 @@ fn tailing_reader_continues_without_gaps_across_a_leader_change() {
 }
 
 #[test]
-fn reader_behind_retention_is_told_the_missing_range() {
+fn reader_that_falls_behind_retention_is_notified_of_the_deleted_range() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "log", "--retain", "count:5"]).ok();
     let client = cluster.client(s(60));

@@ -301,7 +301,7 @@ fn secured_dev_cluster_prints_usage_instructions() {
 
 /// What was said once need not be said again, and options and variables have the last word.
 #[test]
-fn context_supplies_connection_options() {
+fn saved_cli_context_supplies_the_endpoint_and_credentials() {
     let cluster = Cluster::start(1, &[]);
     let pw = write(cluster.dir(), "pw", "correct horse\n");
     let pw = pw.to_str().expect("a path in UTF-8");

@@ -40,7 +40,7 @@ async fn outcome(client: &Client, id: u32) -> MessageStatus {
 }
 
 #[test]
-fn conflict_that_repeats_unchanged_fails_but_contention_does_not() {
+fn permanent_transaction_conflict_fails_the_message_but_transient_ones_are_retried() {
     with_queues(async |_, client| {
         client.transaction().put("paid", "yes").put_json("count", &0).commit().await.expect("keys");
         publish(&client, 0..40).await;
@@ -83,7 +83,7 @@ fn backpressure_repeats_the_commit_but_not_the_handler() {
 }
 
 #[test]
-fn transaction_that_can_never_fit_fails_instead_of_waiting() {
+fn transaction_larger_than_the_target_queues_capacity_fails_instead_of_waiting() {
     with_queues(async |_, client| {
         publish(&client, [0]).await;
         let next = client.queue::<u32>("next");
@@ -128,7 +128,7 @@ fn permission_to_consume_is_enough_for_progress_and_results() {
 }
 
 #[test]
-fn dropped_transaction_fails_the_message_unless_it_was_abandoned() {
+fn dropping_an_uncommitted_transaction_fails_the_message_unless_explicitly_abandoned() {
     with_queues(async |_, client| {
         publish(&client, 0..2).await;
         let worker = client.queue::<u32>("jobs").worker().start(async |job: Job<u32>| {
@@ -171,7 +171,7 @@ fn caller_gets_the_result_or_the_stack_trace_and_can_cancel_a_running_handler() 
 }
 
 #[test]
-fn fan_in_publishes_once_although_children_race_and_repeat() {
+fn fan_in_publishes_once_despite_concurrent_and_duplicate_child_completions() {
     with_queues(async |_, client| {
         publish(&client, 0..60).await;
         let next = client.queue::<u32>("next");
@@ -191,7 +191,7 @@ fn fan_in_publishes_once_although_children_race_and_repeat() {
 }
 
 #[test]
-fn waiter_gets_one_message_with_the_event_or_after_the_timeout() {
+fn waiting_for_an_event_delivers_exactly_one_message_on_signal_or_timeout() {
     with_queues(async |_, client| {
         let jobs = client.queue::<u32>("jobs");
         let wait =

@@ -66,7 +66,7 @@ fn popped(shared: &Shared) -> Vec<u64> {
 }
 
 #[test]
-fn total_order_revocation_drops_later_messages() {
+fn revoking_a_lease_in_total_order_drops_later_buffered_messages() {
     let shared = total();
     shared.revoke(&v1::Revoked { first_position: 2, count: 1, first_token: 11 });
     assert_eq!(popped(&shared), [10]);
@@ -201,7 +201,7 @@ async fn message_whose_lease_expired_in_transit_is_not_delivered() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn total_order_lease_expiry_drops_later_messages() {
+async fn lease_expiry_in_total_order_drops_later_buffered_messages() {
     let shared = total();
     push(&shared, vec![v1::Delivery { lease_left_ms: 3 * LEASE_MS, ..delivery(5, 14) }]);
     tokio::time::advance(KNOWN).await;
@@ -219,7 +219,7 @@ async fn total_order_lease_expiry_drops_later_messages() {
 /// The server's answer to what is given back overtakes its news: that something was leased, and that it was
 /// taken back.
 #[tokio::test(start_paused = true)]
-async fn total_order_waits_for_revocation_after_a_rejected_release() {
+async fn rejected_release_in_total_order_pauses_delivery_until_the_lease_is_revoked() {
     let late = || vec![v1::Delivery { lease_left_ms: 3 * LEASE_MS, ..delivery(6, 15) }];
     let gone = |first_position, count, first_token| v1::Revoked { first_position, count, first_token };
     for news_first in [false, true] {
@@ -250,7 +250,7 @@ async fn total_order_waits_for_revocation_after_a_rejected_release() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn key_order_lease_expiry_drops_only_later_messages_of_that_key() {
+async fn lease_expiry_in_key_order_drops_only_later_messages_with_that_key() {
     let shared = shared();
     attach(&shared, &v1::Attached { order: v1::Order::Key.into(), ..Default::default() });
     let longer = |delivery| v1::Delivery { lease_left_ms: 3 * LEASE_MS, ..delivery };

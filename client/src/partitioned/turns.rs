@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn credit_is_divided_with_at_least_one_each() {
+    fn consumer_credit_is_split_across_partitions_with_at_least_one_each() {
         assert_eq!(turns(8, 3).credits(), [3, 3, 2]);
         assert_eq!(turns(1, 3).credits(), [1, 1, 1]);
         assert_eq!(turns(0, 3).credits(), [0, 0, 0]);
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn lasting_surplus_is_released_and_partitions_then_take_turns() {
+    async fn deliveries_beyond_the_credit_are_released_and_credit_then_rotates_among_partitions() {
         let (mut turns, start) = (turns(1, 3), Instant::now());
         let (full, idle) = (loads([(1, 0), (0, 1), (0, 1)]), loads([(0, 0); 3]));
         assert!(turns.step(&full, 1, start).is_empty());

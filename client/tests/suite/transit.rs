@@ -15,7 +15,7 @@ fn assert_in_transit(error: &Error) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn message_in_transit_is_repeated_and_unknown_at_the_timeout() {
+async fn publish_in_transit_between_shards_is_retried_and_times_out_with_an_unknown_outcome() {
     for arrives in [true, false] {
         let ([fake], client) = in_memory(Duration::from_secs(10));
         let producer = client.raw_queue("q").producer().open().await.unwrap();
@@ -34,7 +34,7 @@ async fn message_in_transit_is_repeated_and_unknown_at_the_timeout() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn change_in_transit_keeps_that_cause_whatever_its_repetition_meets() {
+async fn queue_deletion_reports_the_original_in_transit_error_if_its_retry_is_rejected() {
     let ([fake], client) = in_memory(Duration::from_secs(10));
     fake.state.lock().queue_answers = ["IN_TRANSIT", "IN_TRANSIT"].into();
     client.queues().delete("q").await.unwrap();

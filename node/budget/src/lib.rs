@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn each_greedy_owner_leaves_a_quarter_of_what_was_free() {
+    fn one_owner_can_take_at_most_three_quarters_of_the_remaining_budget() {
         let budget = Budget::new(640);
         let held = ["a", "b", "c"].map(|owner| all(&budget.share(owner)));
         assert_eq!(held.each_ref().map(Vec::len), [480, 120, 30]);
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn requests_wait_behind_those_of_their_own_owner_only() {
+    async fn request_waiting_for_budget_blocks_only_later_requests_of_the_same_owner() {
         let budget = Budget::new(100);
         let (greedy, other) = (budget.share("greedy"), budget.share("other"));
         let _held = greedy.try_acquire(70);
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn release_wakes_all_requests_that_fit() {
+    async fn releasing_budget_wakes_all_waiting_requests_that_fit() {
         let budget = Budget::new(100);
         let held = budget.share("a").charge(100);
         let waiting = ["a", "a", "b"].map(|owner| {

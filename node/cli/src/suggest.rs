@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_name_is_taken_from_the_error_details() {
+    fn name_suggestion_reads_the_unknown_name_from_the_error_details() {
         let mut failure = Failure::new("whatever it says", "").because("UNKNOWN_QUEUE", ("queue", "ordres"));
         assert_eq!(unknown(&failure, None).map(|unknown| unknown.name), Some("ordres"));
         failure.ask("did you mean \"orders\"?");

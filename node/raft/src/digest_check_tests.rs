@@ -36,7 +36,7 @@ fn replicas_with_matching_digests_keep_running() {
 }
 
 #[test]
-fn a_follower_that_differs_from_two_others_is_stopped() {
+fn follower_whose_state_digest_differs_from_the_majority_is_stopped() {
     let cluster = Cluster::new();
     assert_eq!(cluster.answered(2, 8, Duration::ZERO), None);
     assert_eq!(cluster.0.verdict_on(2), None, "two of three are asked first");
@@ -50,7 +50,7 @@ fn a_follower_that_differs_from_two_others_is_stopped() {
 }
 
 #[test]
-fn a_leader_that_differs_from_two_others_stops() {
+fn leader_whose_state_digest_differs_from_the_majority_stops() {
     let cluster = Cluster::new();
     assert_eq!(cluster.answered(2, 8, Duration::ZERO), None);
     let ending = cluster.answered(3, 8, Duration::ZERO);

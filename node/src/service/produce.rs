@@ -368,7 +368,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_fully_duplicate_batches_need_no_disk_space() {
+    fn batch_needs_disk_space_unless_all_its_messages_are_duplicates() {
         for (first_seq, takes) in
             [(0, true), (3, false), (9, false), (10, true), (11, true), (u64::MAX, true)]
         {

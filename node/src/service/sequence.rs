@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn ended_session_stays_ended() {
+    fn fenced_producer_session_rejects_all_later_batches() {
         let sequence = Sequence::new(4);
         sequence.proposed(5, 1);
         let fenced = Refusal::ProducerFenced { given: 1, current: 2 };

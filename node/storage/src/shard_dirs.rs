@@ -86,7 +86,7 @@ mod tests {
     use crate::DataDir;
 
     #[test]
-    fn replica_is_deleted_or_set_aside_only_when_closed() {
+    fn replica_directory_can_be_deleted_or_moved_aside_only_after_it_is_closed() {
         let tmp = tempfile::tempdir().unwrap();
         let root = tmp.path();
         let open = [10, 2, 3].map(|shard| DataDir::open(&path(root, shard)).unwrap());

@@ -52,14 +52,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stack_trace_is_cut_and_cannot_be_forged_by_the_reason() {
+    fn stack_trace_is_truncated_and_cannot_be_injected_through_the_failure_reason() {
         let joined = join("a\0b", &"é".repeat(STACK_BYTES_MAX));
         assert_eq!(split(&joined), ("a b", &*"é".repeat(STACK_BYTES_MAX / 2)));
         assert_eq!(split(&join("a", "")), ("a", ""));
     }
 
     #[test]
-    fn reasons_that_differ_only_in_their_values_are_of_one_kind() {
+    fn failure_reasons_are_normalized_by_masking_ids_and_quoted_values() {
         for (reason, kind) in [
             ("ValueError: order 1042 isn't paid", "ValueError: order … isn't paid"),
             ("S3Error: no key \"a b\" for ann@example.org", "S3Error: no key … for ….org"),

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hash_matches_the_values_that_kafka_publishes() {
+    fn partition_key_hash_matches_kafkas_murmur2_test_vectors() {
         for (key, hash) in [
             ("21", -973_932_308),
             ("foobar", -790_332_482),
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn each_partition_has_one_name() {
+    fn partition_suffix_of_a_namespace_is_parsed_only_in_canonical_form() {
         assert_eq!((split("shop@12"), split("shop@0")), (("shop", Some(12)), ("shop", Some(0))));
         for other in ["shop", "shop@", "shop@01", "shop@+1", "shop@1024", "shop@1@2", "@1"] {
             assert_eq!(split(other), (other, None));

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn unusable_keys_name_the_cause() {
+    fn error_for_an_unusable_private_key_file_names_the_cause() {
         for (bytes, cause) in [
             (&b"-----BEGIN ENCRYPTED PRIVATE KEY-----\n"[..], "is encrypted"),
             (b"\x30\x82\x01\xff", "DER"),

@@ -26,7 +26,7 @@ fn etag_of_a_deleted_queue_does_not_match_its_successor() {
 }
 
 #[test]
-fn keys_take_lists_of_tags_and_wildcards() {
+fn conditional_kv_requests_accept_etag_lists_and_wildcards() {
     let (_cluster, api) = single(&[], "");
     let put = |tags: &str| api.header(&format!("If-Match: {tags}")).call("PUT /v1/kv/k", "w");
     put("*").fails(412, "PRECONDITION_FAILED");
@@ -42,7 +42,7 @@ fn keys_take_lists_of_tags_and_wildcards() {
 }
 
 #[test]
-fn client_that_sends_its_whole_body_before_reading_gets_the_refusal() {
+fn client_that_sends_a_whole_oversized_body_before_reading_still_gets_the_413() {
     let (cluster, _) = single(&[], "");
     let mut socket = std::net::TcpStream::connect(&cluster.nodes()[0].http_addr).expect("a connection");
     let (length, mut response) = (8 << 20, [0; 12]);
@@ -54,7 +54,7 @@ fn client_that_sends_its_whole_body_before_reading_gets_the_refusal() {
 }
 
 #[test]
-fn events_are_duplicates_only_with_the_same_source_and_id() {
+fn cloudevents_are_deduplicated_only_if_source_and_id_both_match() {
     let (_cluster, api) = single(&[], "");
     let is_duplicate = |source: &str, id: &str| {
         let event = api.header("ce-specversion: 1.0").header("ce-type: t");
@@ -89,7 +89,7 @@ fn session_cookie_is_secure_behind_a_proxy_with_tls() {
 }
 
 #[test]
-fn keys_and_idempotency_keys_have_separate_quotas() {
+fn kv_entries_and_idempotency_keys_have_separate_quotas() {
     let (cluster, api) = single(&[], "");
     let quotas = |body: &str| api.header("If-Match: *").ok("PUT /v1/namespaces/default", body);
     quotas(r#"{"keys":2,"idempotency_keys":1}"#);

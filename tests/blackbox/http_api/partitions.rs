@@ -57,7 +57,7 @@ fn key_in(partition: u32) -> String {
 }
 
 #[test]
-fn every_kind_of_publish_reaches_its_partition_once() {
+fn every_publish_endpoint_stores_a_message_once_in_the_right_partition() {
     let (_cluster, api) = partitioned(r#","routes":["a"]"#);
     let keyed = |partition| api.header(&format!("Quorate-Key: {}", key_in(partition)));
     assert_eq!(keyed(0).ok("POST /v1/queues/q/messages", "x"), json!({ "position": 1, "duplicate": false }));
@@ -221,7 +221,7 @@ fn statistics_and_searches_cover_all_partitions() {
 }
 
 #[test]
-fn changes_cover_all_partitions() {
+fn redrive_pause_seek_and_purge_apply_to_all_partitions() {
     let (_cluster, api) = partitioned(r#","retain":{"count":100}"#);
     api.ok(&format!("PUT {SUB}/options"), r#"{"keep_status_ms":600000}"#);
     publish(&api, &[0, 1, 2, 3]);
@@ -259,7 +259,7 @@ fn changes_cover_all_partitions() {
 }
 
 #[test]
-fn partitions_are_added_only_on_purpose() {
+fn adding_partitions_requires_an_explicit_request_and_consent_to_remap_keys() {
     let (_cluster, api) = partitioned("");
     let admin = with_token(&api, &admin_token(&api));
     let grants =
@@ -308,7 +308,7 @@ fn index_of(cluster: &Cluster, name: &str) -> usize {
 }
 
 #[test]
-fn certificate_authenticates_in_every_shard_through_a_node_that_leads_none() {
+fn client_certificate_authenticates_in_every_shard_when_a_follower_forwards() {
     let mut cluster = Cluster::prepare(3, &[]);
     let dir = cluster.path("tls");
     let tls = |args: &[&str]| Command::new("", &[&["tls"], args, &["--dir", &dir]].concat()).run().ok();

@@ -63,7 +63,7 @@ fn expired_http_lease_counts_as_a_delivery_attempt() {
 }
 
 #[test]
-fn total_order_serves_the_next_receiver_after_settlement() {
+fn totally_ordered_queue_delivers_the_next_message_only_after_the_previous_is_settled() {
     let (_cluster, api) = single(&[], r#"{"order":"total"}"#);
     publish(&api, 3);
     let first = receive(&api, "");

@@ -57,7 +57,7 @@ fn newest_first_lists_every_message_once_although_large_ones_fill_the_pages() {
 }
 
 #[test]
-fn one_order_is_found_in_every_queue() {
+fn text_search_matches_ids_keys_and_bodies_across_all_queues() {
     let (_cluster, api) = single(&[], "");
     api.ok("PUT /v1/queues/r", "");
     publish(
@@ -77,7 +77,7 @@ fn one_order_is_found_in_every_queue() {
 }
 
 #[test]
-fn parked_messages_are_grouped_by_kind_and_selected_by_kind_or_position() {
+fn parked_messages_are_grouped_by_failure_type_and_redriven_by_type_or_position() {
     let (_cluster, api) = single(&[], "");
     publish(&api, "q", (0..5).map(|_| json!({ "body": "" })));
     let leases = each(&api.ok("POST /v1/queues/q/receive", r#"{"count":5}"#)["messages"], "lease");

@@ -14,7 +14,7 @@ fn settle_next(api: &Curl, mut how: Value) -> Value {
 }
 
 #[test]
-fn status_shows_failures_progress_and_the_result() {
+fn message_status_shows_failures_progress_and_the_result() {
     let (_cluster, api) = single(&[], "");
     api.header("Quorate-Id: eu/1042").ok("POST /v1/queues/q/messages", "x");
     api.call("GET /v1/queues/q/ids/eu/1042?wait_ms=1", "").fails(400, "keep_status_ms");
@@ -42,7 +42,7 @@ fn status_shows_failures_progress_and_the_result() {
 }
 
 #[test]
-fn parked_message_ends_the_wait_and_can_be_cancelled() {
+fn status_long_poll_returns_for_a_parked_message_which_can_then_be_cancelled() {
     let (_cluster, api) = single(&[], "");
     api.ok(OPTIONS, r#"{"keep_status_ms":600000}"#);
     api.header("Quorate-Id: 7").ok("POST /v1/queues/q/messages", "x");
@@ -54,7 +54,7 @@ fn parked_message_ends_the_wait_and_can_be_cancelled() {
 }
 
 #[test]
-fn explain_names_the_tenant_at_its_limit() {
+fn explain_endpoint_names_the_tenant_that_reached_its_rate_limit() {
     let (_cluster, api) = single(&[], "");
     api.call(OPTIONS, r#"{"limit_per":"tenant"}"#).fails(400, "requires a rate or concurrency limit");
     assert_eq!(api.ok(OPTIONS, r#"{"rate":1,"rate_period_ms":3600000,"limit_per":"tenant"}"#)["burst"], 1);
@@ -81,7 +81,7 @@ fn key_header_is_utf8_or_base64() {
 }
 
 #[test]
-fn trace_context_reaches_the_message_but_not_its_idempotency_key() {
+fn traceparent_is_stored_with_the_message_but_ignored_when_matching_idempotent_retries() {
     let (_cluster, api) = single(&[], "");
     let parent = |span| format!("00-0af7651916cd43dd8448eb211c80319c-b7ad6b716920333{span}-01");
     for span in [1, 2] {
@@ -95,7 +95,7 @@ fn trace_context_reaches_the_message_but_not_its_idempotency_key() {
 }
 
 #[test]
-fn creating_with_other_settings_names_them() {
+fn creating_an_existing_queue_with_different_settings_lists_the_conflicting_ones() {
     let (_cluster, api) = single(&[], r#"{"order":"key","ttl_ms":5000}"#);
     api.call("PUT /v1/queues/q", r#"{"order":"key","max_deaths":9}"#).fails(409, "(max_deaths, ttl_ms)");
     api.call("PUT /v1/queues/q/subscriptions/default", r#"{"order":"key","lease_ms":900}"#)

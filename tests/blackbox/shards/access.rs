@@ -14,7 +14,7 @@ fn token(cluster: &Cluster, name: &str, line: &str) -> String {
 }
 
 #[test]
-fn revoked_token_fails_in_every_shard_or_the_lagging_ones_are_named() {
+fn token_revocation_applies_to_every_shard_or_reports_the_lagging_shards() {
     let mut cluster = start(2, &[]);
     pin(&cluster, place(&cluster, "shop"), [2, 3, 4]);
     let root = token(&cluster, "root", "user create root --admin --token t");
@@ -38,7 +38,7 @@ fn revoked_token_fails_in_every_shard_or_the_lagging_ones_are_named() {
 }
 
 #[test]
-fn shard_with_two_survivors_of_five_nodes_serves_and_restarts() {
+fn shard_that_keeps_its_quorum_serves_and_restarts_while_three_of_five_nodes_are_down() {
     let mut cluster = start(2, &[]);
     pin(&cluster, place(&cluster, "shop"), [2, 3, 4]);
     let root = token(&cluster, "root", "user create root --admin --token t");
@@ -56,7 +56,7 @@ fn shard_with_two_survivors_of_five_nodes_serves_and_restarts() {
 }
 
 #[test]
-fn shard_refuses_requests_when_its_users_are_older_than_the_limit() {
+fn shard_rejects_requests_when_its_copy_of_the_user_catalogue_is_too_stale() {
     let mut cluster = start(2, &["--catalogue-max-age", "5s"]);
     pin(&cluster, place(&cluster, "shop"), [2, 3, 4]);
     [0, 1].into_iter().for_each(|index| cluster.kill(index));

@@ -240,12 +240,12 @@ fn bank(plan: Plan) {
 }
 
 #[test]
-fn transfers_between_partitions_keep_their_sum_and_order() {
+fn cross_partition_bank_transfers_preserve_the_total_balance_and_their_order() {
     bank(Plan { accounts: 200, transfers: 1_000 });
 }
 
 #[test]
 #[ignore = "full tier: 100,000 transfers"]
-fn many_transfers_between_partitions_keep_their_sum_and_order() {
+fn many_cross_partition_bank_transfers_preserve_the_total_balance_and_their_order() {
     bank(Plan { accounts: 1_000, transfers: 100_000 });
 }

@@ -84,7 +84,7 @@ fn data_shard_is_recovered_from_a_survivor_and_then_from_a_backup() {
 }
 
 #[test]
-fn recovered_shard_0_takes_the_newer_catalogue_from_a_data_node() {
+fn force_recovered_metadata_shard_adopts_newer_metadata_from_a_data_node() {
     let mut cluster = start(3, &[]);
     pin(&cluster, place(&cluster, "shop"), [3, 4, 5]);
     cluster.converge();

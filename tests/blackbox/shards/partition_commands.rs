@@ -81,7 +81,7 @@ fn listings_cover_every_partition_and_label_positions() {
 }
 
 #[test]
-fn a_position_needs_a_partition() {
+fn commands_that_take_a_position_require_the_partition_flag_on_a_partitioned_queue() {
     let cluster = filled();
     for line in [
         "peek q --from 2",
@@ -111,7 +111,7 @@ fn a_position_needs_a_partition() {
 }
 
 #[test]
-fn changes_reach_every_partition_or_only_the_chosen_one() {
+fn modifying_commands_apply_to_all_partitions_unless_one_is_specified() {
     let cluster = filled();
     assert_eq!(row(&cluster, "copy q plain --partition 2 --to 1")["copied"], 1);
     assert_eq!(said(&cluster, "copy q plain"), "5 messages copied\n");
@@ -153,7 +153,7 @@ fn changes_reach_every_partition_or_only_the_chosen_one() {
 }
 
 #[test]
-fn each_partition_has_its_own_keys() {
+fn each_partition_has_its_own_key_value_store() {
     let cluster = filled();
     let holder =
         cluster.command(&["receive", "q", "--partition", "2", "--no-ack", "--follow", "-o", "json"]).start();
@@ -178,7 +178,7 @@ fn each_partition_has_its_own_keys() {
 }
 
 #[test]
-fn raising_the_count_needs_consent_and_refusals_change_nothing() {
+fn adding_partitions_requires_the_remap_keys_flag_and_rejected_updates_have_no_effect() {
     let cluster = filled();
     run(&cluster, "queue update q --partitions 4 --ttl 1h")
         .fails(2, &["order", "Ids", "KV keys", "--remap-keys"]);
@@ -207,7 +207,7 @@ fn raising_the_count_needs_consent_and_refusals_change_nothing() {
 }
 
 #[test]
-fn pending_copies_are_counted_in_each_partition() {
+fn queue_show_warns_about_undelivered_dead_letters_per_partition() {
     let cluster = filled();
     run(&cluster, "queue create dead --partitions 3 --max-length 1").ok();
     run(&cluster, "queue update q --forward parked=dead").ok();

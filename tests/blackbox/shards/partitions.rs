@@ -68,7 +68,7 @@ fn assert_refused<T: Debug>(result: Result<T, Error>, reason: &Reason, phrase: &
 }
 
 #[test]
-fn publish_is_confirmed_after_the_relay_and_a_full_partition_delays_only_itself() {
+fn publish_to_a_full_partition_waits_for_space_without_delaying_other_partitions() {
     on_one_node(async |_, client| {
         create(&client, 3, QueueSettings { max_length: Some(1), ..QueueSettings::default() }).await;
         publish(client.clone(), 1, 10).await.expect("there is room");
@@ -160,7 +160,7 @@ fn dead_letters_of_every_partition_reach_an_unpartitioned_queue() {
 }
 
 #[test]
-fn step_that_publishes_to_a_misspelled_queue_is_refused_whole() {
+fn transaction_that_publishes_to_an_unknown_queue_is_rejected_without_effect() {
     on_one_node(async |_, client| {
         create(&client, 2, NewQueue::default()).await;
         client.queues().create("invoices", NewQueue::default()).await.expect("a queue");
@@ -261,7 +261,7 @@ fn one_shard_holds_a_queue_with_1024_partitions() {
 }
 
 #[test]
-fn running_worker_and_producer_follow_a_raised_partition_count() {
+fn running_worker_and_producer_use_newly_added_partitions() {
     on_one_node(async |_, client| {
         create(&client, 2, NewQueue::default()).await;
         let (queue, (sender, mut handled)) = (client.queue::<u32>("q"), tokio::sync::mpsc::channel(64));
@@ -328,7 +328,7 @@ fn namespace_is_updated_listed_and_deleted_with_all_its_partitions() {
 }
 
 #[test]
-fn settings_that_would_act_on_one_partition_are_refused() {
+fn partitioned_queue_rejects_settings_that_cannot_be_enforced_across_partitions() {
     #[track_caller]
     fn invalid<T: Debug>(result: Result<T, Error>, phrase: &str) {
         assert_refused(result, &Reason::Invalid, phrase);

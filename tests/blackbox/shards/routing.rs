@@ -71,7 +71,7 @@ fn generated_client_needs_the_right_shard_header() {
 }
 
 #[test]
-fn deleted_namespace_comes_back_in_any_shard_without_reusing_positions() {
+fn namespace_recreated_in_another_shard_does_not_reuse_message_positions() {
     let cluster = Cluster::start(1, &[]);
     let client: Client = cluster.client(s(30)).in_namespace("shop");
     let publish =
@@ -95,7 +95,7 @@ fn deleted_namespace_comes_back_in_any_shard_without_reusing_positions() {
 }
 
 #[test]
-fn namespaces_share_shards_at_the_limit_and_refused_ones_leave_none_behind() {
+fn namespaces_share_shards_at_the_shard_limit_and_a_failed_create_leaks_no_shard() {
     let cluster = Cluster::start(1, &["--shards-per-node", "2"]);
     run(&cluster, "namespace create default --partitions 1").fails(1, &["NAMESPACE_EXISTS"]);
     run(&cluster, "namespace create a/b --partitions 1").fails(1, &["INVALID"]);

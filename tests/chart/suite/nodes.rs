@@ -115,7 +115,7 @@ fn each_pod_has_a_service_that_peers_fall_back_to() {
 
 /// `helm upgrade --reuse-values` renders the new templates with the old chart's defaults.
 #[test]
-fn upgrade_reusing_the_first_charts_values_renders_the_same_objects() {
+fn upgrade_reusing_values_of_the_oldest_chart_version_renders_the_same_objects() {
     let dir = tempfile::tempdir().expect("a directory");
     copy_chart(dir.path());
     fs::copy(root().join("tests/chart/first-values.yaml"), dir.path().join("values.yaml")).expect("a copy");

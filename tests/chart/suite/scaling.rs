@@ -33,7 +33,7 @@ fn shard_settings_reach_the_nodes_only_when_they_are_set() {
 }
 
 #[test]
-fn any_number_of_pods_from_three_has_peer_services_and_restarts_nothing() {
+fn scaling_up_adds_a_peer_service_per_pod_without_restarting_existing_pods() {
     let values = ["networkPolicy.enabled=true", "zones.byOrdinal={a,b,c}"];
     let three = elastic(3).set(&values).objects();
     for pods in [4, 6, 12, 65] {
@@ -53,7 +53,7 @@ fn any_number_of_pods_from_three_has_peer_services_and_restarts_nothing() {
 }
 
 #[test]
-fn the_certificate_grows_in_steps_of_64_pods() {
+fn pod_names_are_added_to_the_certificate_in_blocks_of_64() {
     let names = |values: &str| {
         only(&example("cert-manager").set(&[values]).objects(), "Certificate").list("/spec/uris").to_vec()
     };
@@ -75,7 +75,7 @@ fn the_tenth_pod_advertises_its_node_port() {
 }
 
 #[test]
-fn zones_repeat_over_the_ordinals() {
+fn zones_are_assigned_round_robin_by_pod_ordinal() {
     let release = elastic(12).set(&["zones.byOrdinal={a,b,c}"]);
     let (objects, common) = (release.objects(), settings(&elastic(12).objects()));
     for (pod, zone) in [(0, "a"), (1, "b"), (2, "c"), (3, "a"), (11, "c")] {
@@ -96,14 +96,14 @@ fn the_zone_can_come_from_a_pod_label() {
 }
 
 #[test]
-fn the_scale_down_hook_can_wait_for_moves() {
+fn scale_down_hook_deadline_allows_an_hour_for_replica_moves() {
     let objects = example("elastic").upgrade().set(&["scaleDown.hook=always"]).objects();
     assert_eq!(only(&objects, "Job").number("/spec/activeDeadlineSeconds"), 3600);
 }
 
 /// New pods start before the others restart, and join in any order.
 #[test]
-fn scaling_up_is_refused_if_a_later_pod_could_become_a_voter() {
+fn scale_up_is_rejected_if_a_pod_beyond_the_voter_limit_could_become_a_voter() {
     let upgrade = |from: &str, to: &str| {
         let objects = Release::new("rel").set(&[from]).objects();
         let spec = only(&objects, "StatefulSet").at("/spec");

@@ -105,7 +105,7 @@ fn no_zone_gets_a_majority_while_half_of_the_nodes_leave() {
 }
 
 #[test]
-fn silent_node_keeps_its_replicas_until_it_counts_as_lost() {
+fn unresponsive_node_keeps_its_replicas_until_it_is_declared_lost() {
     let mut cluster = Cluster::new(5, 0, 3, 10);
     cluster.settle();
     cluster.set("n04", NodeView::default());
@@ -117,7 +117,7 @@ fn silent_node_keeps_its_replicas_until_it_counts_as_lost() {
 }
 
 #[test]
-fn shard_shrinks_for_a_leaving_node_but_not_for_a_lost_one() {
+fn without_a_spare_node_a_replica_is_dropped_if_its_node_leaves_but_not_if_it_is_lost() {
     let mut cluster = Cluster::new(3, 0, 3, 2);
     cluster.set("n02", NodeView { is_lost: true, ..NodeView::default() });
     assert_eq!(cluster.settle(), []);
@@ -130,7 +130,7 @@ fn shard_shrinks_for_a_leaving_node_but_not_for_a_lost_one() {
 }
 
 #[test]
-fn move_to_a_node_that_gets_lost_is_turned_back() {
+fn replica_move_is_reversed_if_its_target_node_is_lost() {
     let mut cluster = Cluster::new(3, 0, 3, 3);
     cluster.add_nodes(1, 0);
     let [first] = &cluster.view.start_moves(&mut cluster.layout)[..] else { panic!("one move per node") };
@@ -155,7 +155,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn planner_terminates_balanced_and_respects_zones(
+    fn replica_placement_converges_to_a_balanced_layout_that_respects_zones(
         first in 3..12_usize,
         more in 0..39_usize,
         zones in prop_oneof![Just(0_usize), 3..6_usize],
@@ -184,7 +184,7 @@ proptest! {
 }
 
 #[test]
-fn shard_that_lacks_replicas_grows_before_it_is_balanced() {
+fn under_replicated_shard_gains_replicas_before_any_is_moved_for_balance() {
     for (nodes, shards) in (2..7).flat_map(|nodes| (2..9).map(move |shards| (nodes, shards))) {
         // As after a restore: one node has the only replica of each shard.
         let mut cluster = Cluster::new(1, 0, 3, shards);

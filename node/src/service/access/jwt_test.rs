@@ -96,7 +96,7 @@ async fn jwt_needs_a_valid_signature_issuer_audience_and_time() {
 }
 
 #[test]
-fn keys_are_cached_until_replaced_and_an_unknown_key_triggers_a_fetch() {
+fn signing_keys_are_cached_until_replaced_and_an_unknown_key_id_triggers_a_fetch() {
     let ((first, told), (second, other)) = (key("a"), key("b"));
     let keys = Keys::Url("https://sso/keys".into());
     let jwt = Jwt::new(issuer(keys)).expect("no file");
@@ -122,7 +122,7 @@ fn api_token_with_two_dots_is_not_mistaken_for_a_jwt() {
 }
 
 #[test]
-fn keys_of_unknown_kinds_are_skipped() {
+fn signing_keys_of_unsupported_types_are_skipped() {
     let unknown = json!({ "kty": "EC", "crv": "P-521", "alg": "ES512", "kid": "x", "x": "AA", "y": "AA" });
     let set = |keys: Value| parse(json!({ "keys": keys }).to_string().as_bytes());
     assert!(set(json!([unknown, key("a").1])).expect("one is known").find("a").is_some());

@@ -158,7 +158,7 @@ fn torn_batch_does_not_reappear_after_later_appends() {
 
 /// A log that goes on after a torn batch is whole again.
 #[test]
-fn torn_write_is_overwritten() {
+fn appends_after_recovery_overwrite_a_torn_write() {
     let log = Written::new(
         &[one_by_one(3, 40), vec![vec![record(1, 3, 9000), record(1, 4, 9000)]]].concat(),
         false,

@@ -106,7 +106,7 @@ fn every_bit_flip_is_detected() {
 }
 
 #[test]
-fn misplaced_record_is_detected() {
+fn record_read_from_the_wrong_location_is_reported_as_corrupt() {
     let (value, _) = stored(2, &example(), 11);
     assert!(matches!(read(3, 7, &value), Err(Error::Corrupt { .. })));
     assert!(matches!(read(2, 8, &value), Err(Error::Corrupt { .. })));

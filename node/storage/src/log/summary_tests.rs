@@ -75,7 +75,7 @@ fn full_segment_is_scanned_only_if_it_has_no_summary() {
 
 /// Three segments and a part of the fourth. Only the second and the third have summaries on both sides.
 #[test]
-fn startup_skips_a_segments_checksum_only_if_its_index_and_the_previous_one_agree() {
+fn startup_skips_verifying_a_segment_only_if_its_summary_and_the_previous_one_agree() {
     let tmp = tempfile::tempdir().unwrap();
     runtime().block_on(write(tmp.path(), 0..50));
     let all = read(tmp.path()).unwrap();

@@ -374,7 +374,7 @@ fn in_memory_write_buffer_tracks_its_size() {
 }
 
 #[test]
-fn body_stays_in_the_log_until_copied_into_the_state() {
+fn message_body_stays_in_the_log_until_copied_into_the_state_database() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());

@@ -45,7 +45,7 @@ async fn single_node_restarts_at_once_and_keeps_its_advanced_clock() {
 }
 
 #[tokio::test]
-async fn partitioned_leader_is_replaced_and_a_healed_node_counts_again() {
+async fn isolated_leader_is_replaced_and_rejoins_the_quorum_once_the_network_heals() {
     let cluster = TestCluster::of(3).await;
     let client = cluster.client();
     // The second majority needs the node that was apart first.
@@ -80,7 +80,7 @@ async fn new_cluster_survives_a_fault_before_its_first_write() {
 }
 
 #[tokio::test]
-async fn open_producer_outlives_small_and_large_advances() {
+async fn open_producer_keeps_working_after_the_clock_advances_by_minutes_or_a_year() {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
     publish(&client, 0).await;

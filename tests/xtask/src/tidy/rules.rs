@@ -113,7 +113,7 @@ fn keeps_borrow_guard(line: &str) -> bool {
 }
 
 #[test]
-fn watch_values_are_copied_out_before_other_code_runs() {
+fn watch_channel_borrow_guards_are_not_held_while_other_code_runs() {
     assert!(keeps_borrow_guard("let progress = || (*written().borrow(), backlog());"));
     let mut broken = Vec::new();
     for source in sources().iter().filter(|s| !s.is_test() && !s.path.starts_with("sim/")) {

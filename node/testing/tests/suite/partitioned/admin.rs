@@ -5,7 +5,7 @@ use quorate_client::{Cron, MessageState, Obstacle, Peek, Selector, Start};
 use super::*;
 
 #[tokio::test]
-async fn figures_are_sums_and_positions_need_a_partition() {
+async fn stats_are_summed_over_partitions_and_access_by_position_requires_a_partition() {
     let (_cluster, client) = start(3).await;
     create(&client, "plain", 0).await;
     let (queues, subscriptions) = (client.queues(), client.subscriptions("q"));
@@ -49,7 +49,7 @@ async fn figures_are_sums_and_positions_need_a_partition() {
 }
 
 #[tokio::test]
-async fn ids_are_found_in_any_partition() {
+async fn message_is_found_by_id_whichever_partition_holds_it() {
     let (cluster, client) = start(3).await;
     let elsewhere = |id: &str| (partition_of(id.as_bytes(), 3) + 1) % 3;
     let delayed = |id| Message::new(1).id(id).key(key_in(elsewhere(id), 3)).delay(PATIENCE * 10);
@@ -66,7 +66,7 @@ async fn ids_are_found_in_any_partition() {
 }
 
 #[tokio::test]
-async fn copy_and_move_cover_all_partitions_and_drop_the_explicit_one() {
+async fn copy_and_move_read_all_partitions_and_ignore_a_messages_explicit_partition() {
     let (_cluster, client) = start(3).await;
     create(&client, "two", 2).await;
     let message = |n| Message::new(n).key(key_in(1, 2)).partition(n % 3);
@@ -98,7 +98,7 @@ async fn copy_and_move_cover_all_partitions_and_drop_the_explicit_one() {
 }
 
 #[tokio::test]
-async fn schedule_keeps_its_explicit_partition() {
+async fn scheduled_message_keeps_its_explicit_partition() {
     let (_cluster, client) = start(2).await;
     let (cron, queue) = (Cron::new("0 2 * * *"), client.queue::<u32>("q"));
     client.schedules().put("nightly", &cron, &queue, Message::new(1).partition(1)).await.unwrap();

@@ -14,7 +14,7 @@ async fn keep_for_readers(client: &Client) {
 }
 
 #[tokio::test]
-async fn keys_keep_their_partition_and_their_order() {
+async fn messages_with_the_same_key_go_to_one_partition_in_order() {
     let (_cluster, client) = start(4).await;
     publish(&client, (0..400).map(|n| Message::new(n).key(format!("k{}", n % 20)))).await;
     let (mut consumer, mut last) = (attach(&client, 64).await, BTreeMap::new());
@@ -33,7 +33,7 @@ async fn keys_keep_their_partition_and_their_order() {
 }
 
 #[tokio::test]
-async fn keyless_messages_rotate_and_stay_where_they_are_sent() {
+async fn messages_without_a_key_are_spread_evenly_across_partitions() {
     let (_cluster, client) = start(3).await;
     let producer = client.queue::<u32>("q").producer().open().await.unwrap();
     let mut placed = Vec::new();
@@ -47,7 +47,7 @@ async fn keyless_messages_rotate_and_stay_where_they_are_sent() {
 }
 
 #[tokio::test]
-async fn named_session_goes_through_the_first_partition() {
+async fn named_producer_session_publishes_to_all_partitions_via_partition_0() {
     let (_cluster, client) = start(3).await;
     let open = || client.queue::<u32>("q").producer().session("import").open();
     let producer = open().await.unwrap();
@@ -87,7 +87,7 @@ async fn consumer_with_credit_1_holds_one_message_and_serves_all_partitions_in_t
 }
 
 #[tokio::test]
-async fn set_credit_is_divided() {
+async fn credit_set_on_a_consumer_limits_its_total_leases_across_partitions() {
     let (_cluster, client) = start(3).await;
     fill(&client, 3, 30).await;
     let consumer = attach(&client, 0).await;
@@ -100,7 +100,7 @@ async fn set_credit_is_divided() {
 }
 
 #[tokio::test]
-async fn batches_are_full_and_have_one_partition() {
+async fn worker_batches_are_full_and_never_mix_partitions() {
     let (_cluster, client) = start(4).await;
     fill(&client, 4, 80).await;
     let batches = Mutex::new(Vec::new());
@@ -133,7 +133,7 @@ async fn worker_and_reader_find_added_partitions() {
 }
 
 #[tokio::test]
-async fn lease_survives_the_raise_of_an_unpartitioned_queue() {
+async fn lease_stays_valid_when_an_unpartitioned_queue_becomes_partitioned() {
     let (_cluster, client) = start(0).await;
     publish(&client, [Message::new(1)]).await;
     let mut consumer = attach(&client, 8).await;
@@ -153,7 +153,7 @@ async fn lease_survives_the_raise_of_an_unpartitioned_queue() {
 
 #[tokio::test]
 #[ignore = "full tier: an unpartitioned queue is counted only every 30 s"]
-async fn idle_consumer_and_reader_notice_the_raise_of_an_unpartitioned_queue() {
+async fn idle_consumer_and_reader_notice_when_their_queue_becomes_partitioned() {
     let (_cluster, client) = start(0).await;
     keep_for_readers(&client).await;
     publish(&client, [Message::new(1)]).await;
@@ -177,7 +177,7 @@ async fn consumer_ends_when_its_queue_is_deleted() {
 }
 
 #[tokio::test]
-async fn client_has_more_sessions_than_a_connection_has_streams() {
+async fn client_can_open_more_consumer_sessions_than_one_connections_stream_limit() {
     let (_cluster, client) = start(128).await;
     let mut consumers = Vec::new();
     for _ in 0..9 {

@@ -42,7 +42,7 @@ impl Connector for Cut {
 }
 
 #[tokio::test]
-async fn other_partitions_go_on_and_counts_report_the_missing_one() {
+async fn unreachable_partition_is_reported_in_stats_and_does_not_block_the_others() {
     let (cluster, cut) = (TestCluster::start().await, Cut::default());
     let (subscription, settings) = Default::default();
     cluster.client().queues().create_partitioned("q", 2, 0, subscription, settings).await.unwrap();

@@ -55,7 +55,7 @@ async fn reply_reaches_the_requester_in_any_partition() {
 }
 
 #[tokio::test]
-async fn fan_in_and_events_work_only_within_a_partition() {
+async fn fan_in_and_event_waits_are_rejected_if_they_cross_partitions() {
     let (_cluster, client) = start(3).await;
     create(&client, "plain", 0).await;
     create(&client, "then", 3).await;
