@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn values_stay_in_range_and_reach_the_bounds() {
+    fn random_values_stay_in_range_and_reach_the_bounds() {
         let mut rng = Rng::new(7, "ranges");
         let drawn: Vec<u64> = (0..1000).map(|_| rng.between(3, 6)).collect();
         assert_eq!((drawn.iter().min(), drawn.iter().max()), (Some(&3), Some(&6)));

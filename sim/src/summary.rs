@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn unchecked_run_is_not_clean_and_violations_take_precedence() {
+    fn low_coverage_makes_the_verdict_inconclusive_unless_a_violation_was_found() {
         let judged = |violations: &[Violation], shortfall: Option<&str>| {
             let mut summary = summary();
             summary.judge(violations, shortfall.map(str::to_owned));

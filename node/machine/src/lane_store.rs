@@ -185,7 +185,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn rows_and_pages_behave_like_one_map(entries in vec((3..=5_u32, changes()), 1..12)) {
+        fn per_key_state_matches_a_map_when_old_and_paged_formats_are_mixed(entries in vec((3..=5_u32, changes()), 1..12)) {
             let (mut store, mut model) = (MemoryStore::default(), BTreeMap::new());
             for (version, changes) in entries {
                 apply(&mut store, version, &changes);
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_split_as_lanes_arrive_and_merge_as_they_leave() {
+    fn pages_of_per_key_state_split_as_keys_are_added_and_merge_as_they_are_removed() {
         let mut store = MemoryStore::default();
         apply(&mut store, PAGED_LANES, &(1..=6400).map(|hash| (hash, Some(vec![7; 5]))).collect());
         assert!(store.rows().all(|(_, page)| page.len() <= lane_page::BYTES_MAX));

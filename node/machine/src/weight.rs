@@ -73,7 +73,7 @@ mod tests {
     use crate::limits::ENTRY_WEIGHT;
 
     #[test]
-    fn command_weight_grows_with_the_number_of_messages() {
+    fn estimated_command_cost_is_higher_for_message_ids_and_retries() {
         let plain = Op::Publish(Publish { lengths: vec![100; 4096], ..Publish::default() });
         let with_ids =
             Op::Publish(Publish { lengths: vec![100; 4096], attributes: IDENTIFIED, ..Publish::default() });

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn fully_checked_run_has_no_coverage_shortfall() {
+    fn simulation_with_enough_checked_operations_meets_minimum_coverage() {
         assert_eq!(judged().shortfall(MINUTE), None);
     }
 
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn short_run_needs_no_minimum_coverage() {
+    fn short_simulation_needs_no_minimum_coverage() {
         let little = Judged { writes: 0, deliveries: 0, reads: 1, ..judged() };
         assert_eq!(little.shortfall(Duration::from_secs(5)), None);
     }
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_the_inputs_of_each_check() {
+    fn coverage_counts_the_events_that_each_check_examined() {
         let mut story = Story::default();
         story.create(true);
         story.published(1, 7, 1);

@@ -1,7 +1,8 @@
-//! Tests rate limits, statuses and a fan-in while leaders crash and workers are killed.
+//! Tests job-queue features while leaders crash and workers are killed:
 //!
-//! No tenant may get more deliveries than its rate and burst allow, the fan-in must publish once, and no
-//! status may contradict what the workers committed and the callers were told.
+//! - no tenant gets more deliveries than its rate limit and burst allow;
+//! - a message that waits for a group of jobs to finish (a fan-in) is published once;
+//! - each job's reported status agrees with what workers committed and clients saw.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

@@ -16,7 +16,7 @@ fn same_seed_gives_the_same_fault_plan() {
 }
 
 #[test]
-fn plan_damages_at_most_a_minority() {
+fn fault_plan_damages_the_disks_of_at_most_a_minority_of_nodes() {
     let mut damaged_somewhere = 0;
     for seed in 0..10_000 {
         let plan = Plan::from_seed(seed, 60);
@@ -42,7 +42,7 @@ fn omitting_a_fault_leaves_the_rest_of_the_plan_unchanged() {
 }
 
 #[test]
-fn faults_end_in_time_and_clocks_stay_within_bounds() {
+fn planned_faults_end_before_the_simulation_does_and_clock_jumps_are_bounded() {
     for seed in 0..1000 {
         let plan = Plan::from_seed(seed, 60);
         for (i, scheduled) in plan.faults.iter().enumerate() {
@@ -83,7 +83,7 @@ fn upgrades_start_from_every_format_version() {
 }
 
 #[test]
-fn a_profile_fixes_faults_and_limits_for_every_seed() {
+fn profile_option_overrides_the_random_faults_and_limits_of_every_seed() {
     let profile =
         "plain nodes=5 faults=pause target=leader lasts-ms=400 log-kib=32".parse().expect("a profile");
     for seed in 0..100 {

@@ -1,4 +1,5 @@
-//! What a user's program can do in a simulation.
+//! The handle that an application under test uses inside a simulation: to connect to the cluster, mark points
+//! at which it may be crashed, write log lines, and get simulated time and seeded random numbers.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! The faults and the history of a user's simulation, by which `explore` minimises and explains a failure.
+//! Records the injected faults and the events of an application's simulation, so that `explore` can minimise
+//! a failure and print what led to it.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

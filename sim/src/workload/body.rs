@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn generated_body_is_recognized() {
+    fn generated_message_body_passes_verification() {
         for (number, bytes) in [(1, 16), (2, 17), (105, 40), (9, 65_536), (10, 3)] {
             let made = message("q", number, bytes);
             assert_eq!(check("q", &made.value, &made.meta), (number, bytes.max(BYTES_MIN)));

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn last_sequence_number_resolves_unknown_sends() {
+    fn last_stored_sequence_number_shows_which_unconfirmed_messages_to_resend() {
         let mut outbox = outbox(&[Fate::Stored, Fate::Out, Fate::Open, Fate::Open]);
         assert!(outbox.has_open());
         let told = outbox.opened(12);
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn late_response_is_ignored() {
+    fn response_from_an_earlier_producer_session_is_ignored() {
         let mut outbox = outbox(&[Fate::Open]);
         outbox.opened(10);
         outbox.push(letter(7));

@@ -1,5 +1,5 @@
-//! Runs simulations in child processes. A simulation follows from its seed only if it is the first thing in
-//! its process that draws randomness.
+//! Helpers that run each simulation in its own child process. A simulation is reproducible from its seed only
+//! if nothing else in its process has used random numbers before it.
 
 use std::path::Path;
 use std::process::{Command, ExitCode, Output};

@@ -1,4 +1,5 @@
-//! The `quorate-sim` command: determinism, regression profiles, its arguments and its documented uses.
+//! Tests the `quorate-sim` command: that it is deterministic, validates its arguments, passes the scenarios
+//! in `regressions.txt`, and runs the examples in the documentation.
 
 use std::path::{Path, PathBuf};
 
@@ -9,9 +10,13 @@ use crate::child::{listed, run, sim, sim_ok, slow_test, test, text};
 pub fn tests() -> Vec<Trial> {
     let mut tests = vec![
         test("determinism::short", || sim_ok("meta --seeds 100..103 --seconds 5")),
-        slow_test("determinism::long", || sim_ok("meta --seeds 0..10")),
+        slow_test("determinism::same_seed_gives_identical_output_in_long_simulations", || {
+            sim_ok("meta --seeds 0..10")
+        }),
         // With 20 seeds, a sweep also fails if a check never had any input.
-        slow_test("sweep::every_check_has_input", || sim_ok("sweep --seeds 0..20 --seconds 30")),
+        slow_test("sweep::twenty_seeds_pass_and_exercise_every_check", || {
+            sim_ok("sweep --seeds 0..20 --seconds 30")
+        }),
         test("commands::a_wrong_command_line_is_refused", a_wrong_command_line_is_refused),
         test("commands::plan_can_be_printed_and_faults_omitted", plan_can_be_printed_and_faults_omitted),
         test("commands::failing_seed_is_minimised", failing_seed_is_minimised),
@@ -22,12 +27,14 @@ pub fn tests() -> Vec<Trial> {
             (line[0], format!("--seconds {} --profile plain {}", line[1], line[2..].join(" ")));
         let (one, more) = (format!("run --seed 0 {args}"), format!("sweep --seeds 1..6 --jobs 1 {args}"));
         tests.push(test(format!("regressions::{name}"), move || sim_ok(&one)));
-        tests.push(slow_test(format!("regressions::{name}_with_more_seeds"), move || sim_ok(&more)));
+        tests.push(slow_test(format!("regressions::{name}_scenario_passes_with_more_seeds"), move || {
+            sim_ok(&more)
+        }));
     }
     // Six seeds in a row have every combination of exchanges and an upgrade.
     for seed in 0..6 {
         let args = format!("run --seed {seed} --seconds 20");
-        tests.push(test(format!("sweep::seed_{seed}"), move || sim_ok(&args)));
+        tests.push(test(format!("sweep::random_simulation_passes_with_seed_{seed}"), move || sim_ok(&args)));
     }
     tests
 }

@@ -1,4 +1,5 @@
-//! Each drill is clean, and catches the bugs that are planted in its mechanism.
+//! Tests that each scripted scenario (drill), such as a restore or an upgrade, passes normally and fails when
+//! a deliberate bug is enabled in the feature that it covers.
 
 use libtest_mimic::Trial;
 
@@ -54,10 +55,14 @@ pub const DRILLS: [(&str, &[&str]); 23] = [
 ];
 
 pub fn tests() -> Vec<Trial> {
-    let mut tests = vec![slow_test("drills::year", || sim_ok("drill year --seed 7 --days 60"))];
+    let mut tests = vec![slow_test("drills::cluster_survives_60_simulated_days_of_operation", || {
+        sim_ok("drill year --seed 7 --days 60")
+    })];
     for (drill, bugs) in DRILLS {
         tests.push(test(format!("drills::{drill}"), move || sim_ok(&format!("drill {drill} --seed 0"))));
-        tests.push(slow_test(format!("drills::{drill}_catches_its_bugs"), move || catches(drill, bugs)));
+        tests.push(slow_test(format!("drills::{drill}_scenario_detects_injected_bugs"), move || {
+            catches(drill, bugs)
+        }));
     }
     tests
 }

@@ -1,4 +1,5 @@
-//! Tests the library for users' own simulations: the search over seeds, and the template project.
+//! Tests the API with which users simulate their own applications: the search for a failing seed, and the
+//! template project.
 
 use std::path::Path;
 use std::process::{Command, ExitCode, Output};
@@ -21,7 +22,7 @@ pub fn tests() -> Vec<Trial> {
             assert!(text(&output).contains("seed 1 fails: it did not end within"), "{}", text(&output));
             assert_eq!(output.status.code(), Some(1));
         }),
-        test("explore::template_finds_its_double_charge_with_one_crash", || {
+        test("explore::template_project_finds_its_double_charge_bug_and_passes_when_fixed", || {
             let program = Path::new(env!("CARGO_BIN_EXE_quorate-sim")).with_file_name("examples/template");
             finds_the_bug_and_passes_when_fixed(|| Command::new(&program));
         }),

@@ -26,25 +26,32 @@ pub const DIRECTED_BUGS: [&str; 11] = [
 ];
 
 pub fn tests() -> Vec<Trial> {
-    let mut names = ["oracle", "unanswered", "divergence leader"].map(String::from).to_vec();
+    let mut names = [
+        "simulated-disk-matches-a-naive-model",
+        "node-can-crash-between-commit-and-response",
+        "diverged leader stops",
+    ]
+    .map(String::from)
+    .to_vec();
     for name in [
-        "divergence follower",
-        "disk leader-hangs",
-        "disk leader-blocked",
-        "disk follower-hangs",
-        "disk follower-full",
-        "disk followers-full",
-        "spared behind",
-        "spared needed",
-        "spared new-leader",
-        "reuse erase",
-        "reuse summary",
+        "diverged follower stops",
+        "disk leader-hangs causes-a-leader-change",
+        "disk leader-blocked causes-an-immediate-leader-change",
+        "disk follower-hangs keeps-the-leader-log-bounded",
+        "disk follower-full keeps-its-reserved-space",
+        "disk followers-full makes-the-leader-reject-writes",
+        "low-follower-disk-is-not-filled during-catch-up",
+        "low-follower-disk-is-not-filled when-both-followers-are-low",
+        "low-follower-disk-is-not-filled by-a-new-leader",
+        "lost-write-to-reused-segment-is-detected without-erase",
+        "lost-write-to-reused-segment-is-detected without-summary",
     ] {
-        names.extend([name.to_owned(), format!("{name} planted")]);
+        names.extend([name.to_owned(), format!("{name} unless-a-bug-is planted")]);
     }
-    names.extend((0..20).map(|seed| format!("plan {seed}")));
+    names.extend((0..20).map(|seed| format!("cluster-survives-the-faults-of-seed {seed}")));
     let trial = |name: String| {
-        let is_slow = name.ends_with("planted") || name.starts_with("plan ") && name != "plan 0";
+        let is_slow = name.ends_with("planted")
+            || name.starts_with("cluster-survives-") && name != "cluster-survives-the-faults-of-seed 0";
         test(format!("faults::{name}"), move || run_scenario(&name)).with_ignored_flag(is_slow)
     };
     names.into_iter().map(trial).collect()
@@ -52,13 +59,13 @@ pub fn tests() -> Vec<Trial> {
 
 pub fn run(words: &[&str], dir: &Path) -> Result<String, String> {
     match words {
-        ["oracle"] => disks_match_the_oracle(dir),
-        ["unanswered"] => unanswered(dir),
-        ["divergence", how @ ..] => divergence(how, dir),
+        ["simulated-disk-matches-a-naive-model"] => disks_match_the_oracle(dir),
+        ["node-can-crash-between-commit-and-response"] => unanswered(dir),
+        ["diverged", how @ ..] => divergence(how, dir),
         ["disk", how @ ..] => disk_fault(how, dir),
-        ["spared", how @ ..] => spared(how, dir),
-        ["reuse", how @ ..] => reuse(how, dir),
-        ["plan", seed] => {
+        ["low-follower-disk-is-not-filled", how @ ..] => spared(how, dir),
+        ["lost-write-to-reused-segment-is-detected", how @ ..] => reuse(how, dir),
+        ["cluster-survives-the-faults-of-seed", seed] => {
             quorate_sim::faults::smoke::run(seed.parse().expect("a seed"), 20, &Default::default(), dir)
         }
         _ => Err(format!("unknown scenario {words:?}")),
@@ -102,8 +109,8 @@ fn disk_fault(how: &[&str], dir: &Path) -> Result<String, String> {
 /// What happens to the follower; and whether nothing is done about it.
 fn spared(how: &[&str], dir: &Path) -> Result<String, String> {
     let spared = match how.first().copied() {
-        Some("behind") => Spared::Behind,
-        Some("needed") => Spared::Needed,
+        Some("during-catch-up") => Spared::Behind,
+        Some("when-both-followers-are-low") => Spared::Needed,
         _ => Spared::NewLeader,
     };
     let planted = how.contains(&"planted");
@@ -120,7 +127,7 @@ fn fails_if_planted(result: Result<String, String>, planted: bool) -> Result<Str
 
 /// Which write is lost besides the first batch; and whether the log lacks its means against that.
 fn reuse(how: &[&str], dir: &Path) -> Result<String, String> {
-    let lost = if how.contains(&"erase") { Lost::Erase } else { Lost::Summary };
+    let lost = if how.contains(&"without-erase") { Lost::Erase } else { Lost::Summary };
     let planted = how.contains(&"planted");
     match (quorate_sim::faults::reuse::run(lost, planted, dir)?, planted) {
         (Start::Refused, false) => Ok("the node has found the damage".into()),

@@ -1,4 +1,5 @@
-//! Every planted bug is caught: by a drill, by a directed scenario, or within 20 seeds of its fault profile.
+//! Mutation tests: the simulator must detect every deliberate bug that can be enabled in Quorate, either in a
+//! scripted scenario or within 20 seeds of the random faults listed for that bug in `mutants.txt`.
 
 use libtest_mimic::Trial;
 use quorate_simpoint::Bug;
@@ -8,10 +9,10 @@ use crate::drills::DRILLS;
 use crate::faults::DIRECTED_BUGS;
 
 pub fn tests() -> Vec<Trial> {
-    let mut tests = vec![test("mutants::every_bug_has_a_test", every_bug_has_a_test)];
+    let mut tests = vec![test("mutants::every_injectable_bug_has_a_test", every_bug_has_a_test)];
     for line in listed(include_str!("../../mutants.txt")) {
         let args = format!("mutants --bugs {} --seeds 0..20 --first --jobs 1", line[0]);
-        tests.push(slow_test(format!("mutants::{}", line[0]), move || sim_ok(&args)));
+        tests.push(slow_test(format!("mutants::detects_injected_bug_{}", line[0]), move || sim_ok(&args)));
     }
     tests
 }

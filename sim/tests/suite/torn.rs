@@ -1,4 +1,5 @@
-//! Recovers a log from torn and damaged batches, without and with the bugs that random seeds rarely catch.
+//! Tests that the Raft log recovers from torn writes and detects missing ones. Each scenario must pass
+//! normally, and fail when a deliberate recovery bug is enabled. Random simulations rarely find these bugs.
 
 use std::fs;
 use std::path::Path;
@@ -29,7 +30,7 @@ pub const SCENARIOS: [(Bug, Scenario); 4] = [
 
 pub fn tests() -> Vec<Trial> {
     let trial = |(bug, scenario): (Bug, Scenario)| {
-        test(format!("torn::{}", bug.name()), move || {
+        test(format!("torn::log_recovery_is_correct_except_with_injected_bug_{}", bug.name()), move || {
             let is_right = || scenario(tempfile::tempdir().expect("a directory").path());
             assert!(is_right(), "without the bug");
             let _scope = quorate_simpoint::install(Rc::new(Planted(bug)));

@@ -13,14 +13,18 @@ use crate::child::{run_scenario, test};
 const LEASE: Duration = Duration::from_secs(2);
 
 pub fn tests() -> Vec<Trial> {
-    let case = |name| test(format!("workers::{name}"), move || run_scenario(&format!("worker {name}")));
-    ["slow-handlers", "prefetched", "prefetched-in-order"].map(case).into()
+    let case = |name| {
+        test(format!("workers::leases_are_extended_for_{name}"), move || {
+            run_scenario(&format!("worker {name}"))
+        })
+    };
+    ["slow-handlers", "prefetched-messages", "prefetched-ordered-messages"].map(case).into()
 }
 
 pub fn run(case: &str) -> Result<String, String> {
     let (order, concurrency, handling) = match case {
         "slow-handlers" => (DeliveryOrder::None, 4, LEASE * 3),
-        "prefetched" => (DeliveryOrder::None, 1, LEASE * 3 / 4),
+        "prefetched-messages" => (DeliveryOrder::None, 1, LEASE * 3 / 4),
         _ => (DeliveryOrder::Total, 1, LEASE * 3 / 4),
     };
     let program = move |context| each_is_handled_once(context, order, concurrency, handling);

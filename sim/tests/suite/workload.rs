@@ -1,5 +1,5 @@
-//! The workload on nodes that crash: every seed drains and loses nothing, and together the seeds complete
-//! every basic operation.
+//! Runs the simulated clients against nodes that crash. With every seed, the queues must end up empty with no
+//! message lost. Across all seeds, every basic API operation must succeed at least once.
 
 use std::path::Path;
 
@@ -31,10 +31,10 @@ const OPERATIONS: [&str; 17] = [
 pub fn tests() -> Vec<Trial> {
     let output = |seed: u64| run_scenario(&format!("workload {seed}"));
     vec![
-        test("workload::repeats_itself", move || {
+        test("workload::same_seed_gives_the_same_client_results", move || {
             (0..2).for_each(|seed| assert_eq!(output(seed), output(seed)))
         }),
-        slow_test("workload::completes_every_operation", move || {
+        slow_test("workload::every_basic_operation_succeeds_within_ten_seeds", move || {
             let all: String = (0..10).map(output).collect();
             let missing: Vec<_> =
                 OPERATIONS.iter().filter(|op| !all.contains(&format!("done {op} "))).collect();

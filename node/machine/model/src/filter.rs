@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn wildcards_must_be_whole_tokens_and_the_tail_wildcard_last() {
+    fn subject_pattern_rejects_partial_wildcards_and_a_tail_wildcard_that_is_not_last() {
         for good in ["", "a", "*", ">", "a.*.b.>"] {
             assert!(is_pattern(good), "{good}");
         }

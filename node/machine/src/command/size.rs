@@ -84,7 +84,7 @@ mod tests {
     use crate::command::{CreateQueue, Publish, Tick};
 
     #[test]
-    fn packing_matches_encoding_and_sizes_are_exact() {
+    fn entry_built_from_premeasured_commands_has_the_standard_encoding_and_predicted_size() {
         let publish = |bytes: usize| {
             let (lengths, messages) = Publish::pack(&[vec![7; bytes], Vec::new()]);
             Op::Publish(Publish { queue: "jobs".into(), lengths, messages, ..Publish::default() })

@@ -373,7 +373,7 @@ proptest! {
     }
 
     #[test]
-    fn limits_and_statuses_match_the_model(entries in with_options(prop_oneof![entries().boxed(), routed_entries().boxed()].boxed()), rows_max in prop::option::of(1u64..400)) {
+    fn delivery_limits_and_message_statuses_match_the_model(entries in with_options(prop_oneof![entries().boxed(), routed_entries().boxed()].boxed()), rows_max in prop::option::of(1u64..400)) {
         run(entries, Some(Machine::with(rows_max.unwrap_or(ENTRY_ROWS), (FORMAT_VERSION, 0))), &mut Tally::new())?;
     }
 
@@ -389,7 +389,7 @@ proptest! {
     #![proptest_config(Config { cases: cases() / 4, max_shrink_iters: 5000, failure_persistence: None, ..Config::default() })]
     /// Whatever stands in the way of a message is told by `explain`, and gives way to its cure.
     #[test]
-    fn following_explain_advice_drains_the_queue(entries in entries()) {
+    fn following_the_advice_of_the_explain_command_drains_the_queue(entries in entries()) {
         explained::after(&entries).and_then(explained::Cured::new).and_then(|mut one| one.empty_all()).map_err(failed)?;
     }
 }
@@ -397,7 +397,7 @@ proptest! {
 /// Each obstacle comes up among some histories, which are always the same.
 #[test]
 #[ignore = "full tier: slow"]
-fn explain_advice_resolves_every_kind_of_obstacle() {
+fn advice_of_the_explain_command_resolves_every_cause_of_stalled_delivery() {
     let (mut runner, entries, mut met) = (TestRunner::deterministic(), entries(), Tally::new());
     for _ in 0..CASES_COUNTED / 4 {
         let case = entries.new_tree(&mut runner).expect("nothing is filtered").current();
@@ -414,7 +414,7 @@ fn explain_advice_resolves_every_kind_of_obstacle() {
 /// always. That the machine does as the model in each of them is the other test's affair.
 #[test]
 #[ignore = "full tier: slow"]
-fn random_search_covers_every_case() {
+fn generated_command_sequences_cover_every_listed_edge_case() {
     let mut runner = TestRunner::deterministic();
     let entries = entries();
     let mut tally = Tally::new();

@@ -96,14 +96,14 @@ fn position(both: &mut Both, namespace: &str) -> u64 {
 }
 
 #[test]
-fn cluster_without_shards_stores_no_catalogue() {
+fn unsharded_cluster_stores_no_shard_catalogue() {
     let mut both = Both::default();
     both.set_user("ada", true);
     assert_eq!(read::catalogue_progress(&both.store).unwrap(), Default::default());
 }
 
 #[test]
-fn placed_namespace_exists_only_in_its_shard() {
+fn namespace_assigned_to_a_shard_exists_only_in_that_shard() {
     let (mut first, mut one, mut two) = (owner(), Both::default(), Both::default());
     first.run(place("shop", 1));
     sync(&first, &mut one, 1);
@@ -117,7 +117,7 @@ fn placed_namespace_exists_only_in_its_shard() {
 }
 
 #[test]
-fn positions_continue_when_a_name_is_reused_in_another_shard() {
+fn message_positions_continue_when_a_namespace_is_recreated_in_another_shard() {
     let (mut first, mut one, mut two) = (owner(), Both::default(), Both::default());
     first.run(put_namespace("shop", 0, Some(Quotas::default())));
     assert_eq!(position(&mut first, "shop"), 1);
@@ -135,7 +135,7 @@ fn positions_continue_when_a_name_is_reused_in_another_shard() {
 }
 
 #[test]
-fn namespace_that_gained_a_queue_survives_its_deletion() {
+fn namespace_deletion_is_cancelled_if_its_shard_concurrently_creates_a_queue() {
     let (mut first, mut one) = (owner(), Both::default());
     first.run(place("shop", 1));
     sync(&first, &mut one, 1);
@@ -149,7 +149,7 @@ fn namespace_that_gained_a_queue_survives_its_deletion() {
 }
 
 #[test]
-fn copy_refuses_older_revisions_repeated_steps_and_its_own_changes() {
+fn data_shard_rejects_stale_or_duplicate_metadata_updates_and_local_user_changes() {
     let (mut first, mut one) = (owner(), Both::default());
     first.set_user("ada", true);
     let old = steps(&first, &one, 1).remove(0);
@@ -163,7 +163,7 @@ fn copy_refuses_older_revisions_repeated_steps_and_its_own_changes() {
 }
 
 #[test]
-fn large_catalogue_is_copied_in_bounded_steps() {
+fn large_cluster_metadata_is_copied_to_a_shard_in_bounded_steps() {
     let (mut first, mut one) = (owner(), Both::default());
     (0..=SYNC_RECORDS_MAX).for_each(|n| first.set_user(&format!("user-{n}"), true));
     let all = steps(&first, &one, 1);
@@ -175,7 +175,7 @@ fn large_catalogue_is_copied_in_bounded_steps() {
 }
 
 #[test]
-fn recovered_owner_adopts_a_newer_copy_and_then_skips_ahead() {
+fn recovered_shard_0_adopts_newer_metadata_from_a_data_shard_and_skips_possibly_used_ids() {
     let (mut lost, mut survivor, mut one) = (owner(), owner(), Both::default());
     lost.set_user("ada", true);
     lost.run(place("shop", 1));
@@ -191,7 +191,7 @@ fn recovered_owner_adopts_a_newer_copy_and_then_skips_ahead() {
 }
 
 #[test]
-fn active_shard_cannot_be_dropped_from_the_layout() {
+fn active_shard_cannot_be_removed_from_the_cluster_layout() {
     let smaller = PutLayout { layout: Layout { revision: 1, ..layout(1) } };
     assert!(matches!(owner().try_run(Op::from(smaller)), Err(Refusal::Invalid { field: "shards", .. })));
 }
@@ -200,7 +200,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn copies_follow_any_sequence_of_changes(changes in prop::collection::vec((0..9u8, 0..3usize), 0..60)) {
+    fn data_shard_metadata_matches_shard_0_after_random_changes_are_synced(changes in prop::collection::vec((0..9u8, 0..3usize), 0..60)) {
         let (mut first, mut shards) = (owner(), [Both::default(), Both::default()]);
         for (kind, nth) in changes {
             let (name, shard) = (["a", "b", "c"][nth], nth % 2);

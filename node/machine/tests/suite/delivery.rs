@@ -8,7 +8,7 @@ use quorate_machine::read::{held, lease_messages, lease_part};
 /// A stream that registers and then looks at the state must learn of every lease exactly once: from the look,
 /// or from the news of a later entry.
 #[test]
-fn each_lease_appears_either_in_the_state_snapshot_or_in_a_later_event() {
+fn consumer_learns_of_each_lease_from_either_a_state_read_or_a_later_event() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a", "b", "c"]);
     let session = world.attach(1, 3);

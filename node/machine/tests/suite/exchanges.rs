@@ -112,7 +112,7 @@ pub fn everything_new() -> Vec<Op> {
 }
 
 #[test]
-fn version_4_entries_reject_exchange_features() {
+fn format_version_4_entries_reject_exchange_features() {
     for op in everything_new() {
         let entry = Batch { format_version: 4, time_ms: 1, commands: vec![op.clone().into()] }.encode();
         let replies = apply(&mut MemoryStore::new(), &entry).expect("memory works").replies;
@@ -156,7 +156,7 @@ fn after_deaths(deaths: usize) -> usize {
 }
 
 #[test]
-fn the_history_of_a_dead_letter_is_bounded() {
+fn message_is_dropped_once_its_dead_letter_history_exceeds_the_limit() {
     assert_eq!([DEATH_RECORDS_MAX, DEATH_RECORDS_MAX + 1].map(after_deaths), [1, 0]);
 }
 
@@ -172,7 +172,7 @@ fn limit_of(world: &mut World, op: Op) -> u64 {
 }
 
 #[test]
-fn the_work_on_many_bindings_is_bounded() {
+fn operations_on_an_exchange_with_many_bindings_touch_a_bounded_number_of_rows() {
     let world = &mut World { unchecked: true, ..World::new() };
     let topic = exchange("x", Exchange { kind: ExchangeKind::Topic.into(), ..Exchange::default() });
     world.entry(vec![topic, Op::CreateQueue(queue("a")), Op::CreateQueue(queue("b"))]);
@@ -204,7 +204,7 @@ fn exchanges_and_bindings_count_against_the_byte_quota() {
 }
 
 #[test]
-fn version_5_entries_reject_what_version_6_adds() {
+fn format_version_5_entries_reject_version_6_features() {
     let new = crate::outbox::everything_new().into_iter().filter(|op| op.check_before_outboxes().is_err());
     assert_eq!(new.clone().count(), 6);
     for op in new {

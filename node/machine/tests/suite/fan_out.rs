@@ -70,7 +70,7 @@ fn length(world: &World, queue: &str) -> u64 {
 }
 
 #[test]
-fn largest_body_reaches_the_most_queues_in_bounded_steps_and_is_stored_once() {
+fn maximum_fan_out_of_a_maximum_size_body_runs_in_bounded_steps_and_stores_it_once() {
     let (world, body) = (&mut world(FAN_OUT_MAX), "x".repeat(BODY_BYTES_MAX));
     let refused = world.entry(bound("one more").into()).pop();
     assert!(matches!(refused, Some(Err(Refusal::LimitReached { limit: FAN_OUT_MAX, .. }))), "{refused:?}");
@@ -87,13 +87,13 @@ fn largest_body_reaches_the_most_queues_in_bounded_steps_and_is_stored_once() {
 }
 
 #[test]
-fn small_fan_out_is_stored_in_the_entry_of_its_publish() {
+fn small_fan_out_completes_within_a_single_log_entry() {
     let done = sent(&mut world(TRANSACTION_REACH_MAX), &["a"]);
     assert_eq!((done.published.len() as u64, done.fan_out), (TRANSACTION_REACH_MAX, 0));
 }
 
 #[test]
-fn full_queue_of_a_large_fan_out_keeps_its_copies_in_order_and_refuses_later_ones() {
+fn full_queue_in_a_large_fan_out_rejects_new_messages_until_its_pending_ones_arrive() {
     let world = &mut world(TRANSACTION_REACH_MAX);
     world.entry(vec![target("z", 1), bind("amq.fanout", "z", "")]);
     let done = sent(world, &["a", "b", "c"]);
@@ -112,7 +112,7 @@ fn full_queue_of_a_large_fan_out_keeps_its_copies_in_order_and_refuses_later_one
 }
 
 #[test]
-fn shared_body_is_deleted_with_its_last_queue() {
+fn body_shared_by_several_queues_is_freed_when_the_last_of_them_is_deleted() {
     let (mut both, body) = (Both::with(["a", "b"].into_iter().flat_map(bound)), "x".repeat(100_000));
     both.run(send("amq.fanout", &["1", &body, "2"]));
     assert!(read::namespace(&both.store, "default").expect("it exists").bytes < 101_000);
@@ -125,7 +125,7 @@ fn shared_body_is_deleted_with_its_last_queue() {
 }
 
 #[test]
-fn entry_postpones_further_routing_of_a_namespace_that_has_used_its_budget() {
+fn exchange_publishes_are_postponed_once_a_namespace_uses_up_its_work_budget_for_the_entry() {
     let world = &mut world(TRANSACTION_REACH_MAX);
     let plain = Op::Publish(publish("q0", (0, 0), 0, &["x"]));
     let mut replies = world.entry(vec![send("amq.fanout", &["a"]); 40].into_iter().chain([plain]).collect());

@@ -64,7 +64,7 @@ fn park(world: &mut World, got: Got, reason: &str) {
 }
 
 #[test]
-fn forwarding_happens_in_the_same_entry_and_records_the_cause() {
+fn dead_letter_is_forwarded_in_the_same_log_entry_and_records_its_cause() {
     let queue = QueueSettings { max_length: 3, on_full: OnFull::DropOldest.into(), ..Default::default() };
     let mut world = world(queue, QueueSettings::default());
     world.publish(&["a", "b"]);
@@ -141,7 +141,7 @@ fn forwarded_copy_is_due_immediately_and_keeps_its_metadata() {
 }
 
 #[test]
-fn version_5_drops_and_counts_a_copy_that_its_target_rejects() {
+fn format_5_drops_and_counts_a_forwarded_message_that_the_target_queue_rejects() {
     let full = QueueSettings { max_length: 1, ..QueueSettings::default() };
     let traced = QueueSettings { trace_bytes: 1 << 16, ttl_ms: 50, ..QueueSettings::default() };
     let mut world = World { version: Some(5), ..world(traced, full) };
@@ -233,7 +233,7 @@ fn forwarding_over_the_work_budget_continues_in_order_in_later_entries() {
 }
 
 #[test]
-fn version_5_drops_and_counts_the_copies_beyond_its_backlog_limit() {
+fn format_5_drops_and_counts_forwarded_messages_beyond_the_backlog_limit() {
     let queue = QueueSettings { max_length: 4000, on_full: OnFull::DropOldest.into(), ..Default::default() };
     let mut world = world(queue, QueueSettings::default());
     // An entry has hardly any room for copies, and drops as much as it publishes all the same.

@@ -435,7 +435,7 @@ fn entries_and_resulting_rows_match_the_golden_files() {
 
 /// The golden rows of release `1b0962f`, which has one in each of its tables.
 #[test]
-fn rows_from_the_lmdb_log_release_are_upgraded() {
+fn state_written_by_the_legacy_lmdb_release_is_valid_after_upgrade() {
     let row = |line: &str| line.split_once(' ').map(|(key, value)| (unhex(key).to_vec(), unhex(value)));
     let mut store: MemoryStore = include_str!("../golden/lmdb.rows").lines().filter_map(row).collect();
     assert!(check::check(&store).is_err());

@@ -17,7 +17,7 @@ fn quotas(revision: u64, keys: u64, idempotency_keys: u64) -> Op {
 }
 
 #[test]
-fn keys_and_idempotency_keys_have_separate_quotas() {
+fn kv_keys_and_idempotency_keys_have_separate_quotas() {
     let record = |name| put(&format!("{IDEMPOTENCY_PREFIX}{name}"));
     let mut both = Both::with([quotas(1, 2, 1), put("a"), put("b"), record("a")]);
     assert_eq!(both.try_run(put("c")), Err(Refusal::QuotaReached { what: "keys", limit: 2 }));
@@ -27,13 +27,13 @@ fn keys_and_idempotency_keys_have_separate_quotas() {
 }
 
 #[test]
-fn existing_keys_stay_writable_below_a_lowered_quota() {
+fn existing_kv_keys_stay_writable_when_the_quota_is_lowered_below_usage() {
     let mut both = Both::with([put("a"), put("b"), quotas(1, 1, 0), put("a")]);
     assert!(both.try_run(put("c")).is_err());
 }
 
 #[test]
-fn quota_raises_the_limits_on_keys_and_on_their_bytes() {
+fn large_kv_key_quota_raises_both_the_key_limit_and_the_byte_limit() {
     let (usual, large) = (Quotas::default(), Quotas { keys: 100_000_000, ..Quotas::default() });
     assert_eq!((usual.keys_max(), usual.kv_bytes_max()), (KV_KEYS_MAX, KV_BYTES_MAX));
     assert!(large.keys_max() == 100_000_000 && large.kv_bytes_max() > 90 * KV_BYTES_MAX);

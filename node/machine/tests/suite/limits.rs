@@ -75,7 +75,7 @@ fn tenant_at_its_concurrency_limit_keeps_its_order_and_does_not_delay_others() {
 }
 
 #[test]
-fn backlog_of_a_limited_tenant_is_read_only_once() {
+fn backlog_of_a_throttled_tenant_is_not_rescanned_for_other_tenants_deliveries() {
     let rows_of_next = |backlog: usize| {
         let options = per_tenant(SubOptions { max_concurrency: 1, ..SubOptions::default() });
         let mut world = limited(options, &"a".repeat(backlog));
@@ -91,7 +91,7 @@ fn backlog_of_a_limited_tenant_is_read_only_once() {
 }
 
 #[test]
-fn removing_the_limits_releases_the_messages_in_order_and_leaves_no_rows() {
+fn removing_a_rate_limit_delivers_throttled_messages_in_order_and_deletes_its_state() {
     let mut world = limited(per_tenant(SubOptions { rate: 1, ..SubOptions::default() }), "abab");
     world.attach(1, 9);
     let mut held = world.got();

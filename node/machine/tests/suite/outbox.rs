@@ -107,7 +107,7 @@ pub fn everything_new() -> Vec<Op> {
 }
 
 #[test]
-fn copies_for_a_full_target_arrive_in_order_when_it_has_space() {
+fn dead_letters_for_a_full_queue_arrive_in_order_once_it_has_space() {
     for source in [with_rule(), declare("jobs", "", &[]), declare("jobs", "", &[AMQP])] {
         let mut both = Both::with([target("dead", 1), source]);
         both.publish("abcde");
@@ -126,7 +126,7 @@ fn copies_for_a_full_target_arrive_in_order_when_it_has_space() {
 }
 
 #[test]
-fn copies_for_a_deleted_target_arrive_when_it_is_recreated() {
+fn dead_letters_for_a_deleted_queue_arrive_once_it_is_recreated() {
     let mut both = Both::with([target("dead", 9), with_rule(), delete("dead")]);
     both.publish("abc");
     both.wait();
@@ -136,7 +136,7 @@ fn copies_for_a_deleted_target_arrive_when_it_is_recreated() {
 }
 
 #[test]
-fn queue_is_not_deleted_automatically_or_as_empty_while_its_dead_letters_are_pending() {
+fn pending_dead_letters_prevent_auto_delete_expiry_and_delete_if_empty_of_their_queue() {
     for (auto_delete, expires_ms) in [(true, 0), (false, 100)] {
         let Op::DeclareQueue(mut jobs) = declare("jobs", "late", &[]) else { unreachable!() };
         (jobs.options.auto_delete, jobs.options.expires_ms) = (auto_delete, expires_ms);
@@ -189,7 +189,7 @@ fn at_most_once_amqp_queue_drops_a_dead_letter_that_matches_no_binding() {
 }
 
 #[test]
-fn full_queue_of_a_fan_out_neither_delays_nor_duplicates_the_other_copies() {
+fn one_full_queue_in_a_fan_out_neither_delays_nor_duplicates_dead_letters_for_the_others() {
     let binds = ["full", "free"].map(|queue| bind("amq.fanout", queue, ""));
     let mut both = Both::with(
         [target("full", 1), target("free", 9), declare("jobs", "amq.fanout", &[])].into_iter().chain(binds),
@@ -202,7 +202,7 @@ fn full_queue_of_a_fan_out_neither_delays_nor_duplicates_the_other_copies() {
 }
 
 #[test]
-fn forwarded_copies_of_a_deleted_user_arrive_when_another_sets_the_rule() {
+fn forwarding_stopped_by_deleting_its_owner_resumes_when_another_user_sets_the_rule() {
     let update = |forward| Op::UpdateSub(UpdateSub { queue: "jobs".into(), forward, ..UpdateSub::default() });
     let mut both = Both::with([target("dead", 9)]);
     ["old", "new"].into_iter().for_each(|name| both.set_user(name, true));
@@ -217,7 +217,7 @@ fn forwarded_copies_of_a_deleted_user_arrive_when_another_sets_the_rule() {
 }
 
 #[test]
-fn dead_letters_of_a_user_without_grants_arrive_when_another_declares_the_topology() {
+fn dead_lettering_stopped_by_revoked_permissions_resumes_when_another_user_redeclares_it() {
     for (again, warning) in [
         (declare("jobs", "amq.fanout", &[AMQP]), ("jobs", Warning::DeadLetterStopped("amq.fanout".into()))),
         (bind("amq.fanout", "dead", ""), ("dead", Warning::BindingStopped("amq.fanout".into()))),
@@ -239,7 +239,7 @@ fn dead_letters_of_a_user_without_grants_arrive_when_another_declares_the_topolo
 }
 
 #[test]
-fn topology_of_a_deleted_user_works_while_the_user_who_deleted_it_has_the_grants() {
+fn bindings_of_a_deleted_user_run_with_the_permissions_of_the_admin_who_deleted_that_user() {
     let raise = quorate_machine::command::RaiseVersion { to: quorate_machine::FORMAT_VERSION };
     let mut both = Both::with([Op::RaiseVersion(raise), target("dead", 9)]);
     ["app", "first", "second", "root"].into_iter().for_each(|name| both.set_user(name, true));
@@ -256,7 +256,7 @@ fn topology_of_a_deleted_user_works_while_the_user_who_deleted_it_has_the_grants
 }
 
 #[test]
-fn binding_stops_when_its_owner_loses_the_grant_on_its_target() {
+fn binding_stops_routing_when_its_owner_loses_permission_on_the_target_queue() {
     let grant = |pattern: &str, permission: Permission| Grant {
         namespace: "default".into(),
         resource: 0,
@@ -279,7 +279,7 @@ fn binding_stops_when_its_owner_loses_the_grant_on_its_target() {
 }
 
 #[test]
-fn topology_works_while_any_user_who_declared_it_has_the_grants() {
+fn dead_letter_routing_works_while_any_user_who_declared_it_still_has_permission() {
     for deleted in ["first", "second"] {
         let mut both = Both::with([target("dead", 9)]);
         for name in ["first", "second"] {
@@ -294,7 +294,7 @@ fn topology_works_while_any_user_who_declared_it_has_the_grants() {
 }
 
 #[test]
-fn purging_the_source_discards_only_the_copies_that_were_blocked_before() {
+fn purging_a_queue_discards_its_pending_dead_letters_but_not_later_ones() {
     let mut both = Both::with([declare("jobs", "", &[])]);
     both.publish("abc");
     both.run(Op::Purge(Purge { namespace: String::new(), name: "jobs".into() }));
@@ -306,7 +306,7 @@ fn purging_the_source_discards_only_the_copies_that_were_blocked_before() {
 }
 
 #[test]
-fn deleting_the_source_delivers_what_fits_and_frees_the_rest() {
+fn deleting_a_queue_forwards_pending_dead_letters_that_fit_the_target_and_drops_the_others() {
     let mut both = Both::with([declare("jobs", "", &[])]);
     both.publish("abcd");
     both.run(target("dead", 2));
@@ -319,7 +319,7 @@ fn deleting_the_source_delivers_what_fits_and_frees_the_rest() {
 }
 
 #[test]
-fn owner_of_a_rule_with_another_target_does_not_release_blocked_copies() {
+fn dead_letters_of_a_deleted_rule_owner_stay_blocked_when_a_new_rule_names_another_queue() {
     let mut both = Both::with([target("dead", 9), target("other", 9)]);
     ["new", "old"].into_iter().for_each(|name| both.set_user(name, true));
     both.run_as("old", with_rule());
@@ -334,7 +334,7 @@ fn owner_of_a_rule_with_another_target_does_not_release_blocked_copies() {
 }
 
 #[test]
-fn replacing_the_options_changes_where_dead_letters_go() {
+fn redeclaring_a_queue_changes_its_dead_letter_exchange_only_with_the_replace_flag() {
     let mut both = Both::with([target("dead", 9), declare("jobs", "amq.direct", &[AMQP])]);
     both.publish("ab");
     let Op::DeclareQueue(other) = declare("jobs", "", &[AMQP]) else { unreachable!() };

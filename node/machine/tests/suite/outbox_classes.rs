@@ -100,7 +100,7 @@ fn dead_letters_keep_their_order_when_a_new_binding_names_another_header() {
 }
 
 #[test]
-fn stopped_binding_does_not_delay_a_working_binding_to_the_same_queue() {
+fn unauthorized_binding_does_not_delay_an_authorized_binding_to_the_same_queue() {
     let mut both = Both::with([target("all", 9), target("dead", 9), jobs("amq.topic", &[])]);
     both.run(bind("amq.topic", "all", "#"));
     both.run(bind("amq.topic", "dead", "lower"));
@@ -166,7 +166,7 @@ fn with_stopped_binding(source: &str) -> Both {
 }
 
 #[test]
-fn stopped_binding_gets_its_dead_letters_in_order_when_it_works_again() {
+fn binding_delivers_pending_dead_letters_in_order_once_its_owner_regains_permission() {
     for source in ["amq.fanout", "inner"] {
         let mut both = with_stopped_binding(source);
         both.set_user("app", true);
@@ -177,7 +177,7 @@ fn stopped_binding_gets_its_dead_letters_in_order_when_it_works_again() {
 }
 
 #[test]
-fn removing_a_stopped_binding_frees_its_copies() {
+fn removing_an_unauthorized_binding_drops_its_pending_dead_letters() {
     let mut both = with_stopped_binding("amq.fanout");
     let Op::Bind(stopped) = bind("amq.fanout", "stopped", "") else { unreachable!() };
     both.run(Op::Bind(Bind { remove: true, ..stopped }));
@@ -186,7 +186,7 @@ fn removing_a_stopped_binding_frees_its_copies() {
 }
 
 #[test]
-fn copy_without_the_key_that_its_target_requires_does_not_delay_those_with_one() {
+fn keyless_dead_letter_for_a_compacted_queue_does_not_delay_keyed_ones() {
     let forward = Forward { dropped: "dead".into(), ..Forward::default() };
     let with_rule = Op::CreateQueue(CreateQueue { forward, ..limited("jobs", 1, OnFull::DropOldest) });
     for source in [with_rule, declare("jobs", "", &[])] {

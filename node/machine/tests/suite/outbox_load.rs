@@ -66,7 +66,7 @@ fn settle(world: &mut World) -> u64 {
 }
 
 #[test]
-fn source_with_too_many_pending_copies_refuses_publishes_and_loses_none() {
+fn queue_with_too_many_pending_dead_letters_rejects_publishes_and_loses_no_message() {
     let world = &mut world(vec![source("jobs", ring(1), ""), plain("other")]);
     let mut confirmed = 0;
     let refusal = loop {
@@ -88,7 +88,7 @@ fn source_with_too_many_pending_copies_refuses_publishes_and_loses_none() {
 }
 
 #[test]
-fn backlog_of_one_source_does_not_delay_the_dead_letters_of_another() {
+fn dead_letter_backlog_of_one_queue_does_not_delay_the_dead_letters_of_another() {
     let sources = [source("jobs", ring(1), ""), source("small", ring(1), "")];
     let world = &mut world([plain("jobs-dead"), plain("small-dead")].into_iter().chain(sources).collect());
     (0..5).for_each(|_| drop(world.publish(&["x"; 4000])));
@@ -98,7 +98,7 @@ fn backlog_of_one_source_does_not_delay_the_dead_letters_of_another() {
 }
 
 #[test]
-fn queue_with_very_many_unroutable_keys_retries_each_less_often() {
+fn unroutable_dead_letters_are_retried_less_often_when_they_have_many_routing_keys() {
     for (keys, is_due) in [(OUTBOXES_AT_FULL_RATE, true), (OUTBOXES_AT_FULL_RATE + 1, false)] {
         let world = &mut world(vec![jobs("", &[])]);
         let messages = (0..=keys).map(|key| with_header(KEY, &key.to_string(), 'x'));
@@ -109,7 +109,7 @@ fn queue_with_very_many_unroutable_keys_retries_each_less_often() {
 }
 
 #[test]
-fn pending_copies_count_against_the_byte_quota_but_do_not_block_themselves() {
+fn pending_dead_letters_count_against_the_byte_quota_but_can_still_be_forwarded() {
     let quotas = Some(Quotas { bytes: 100_000, ..Quotas::default() });
     let quota = Op::PutNamespace(PutNamespace { name: "default".into(), revision: 1, quotas });
     let (world, body) = (&mut world(vec![quota, source("jobs", expiring(), "")]), "x".repeat(60_000));
@@ -124,7 +124,7 @@ fn pending_copies_count_against_the_byte_quota_but_do_not_block_themselves() {
 }
 
 #[test]
-fn full_byte_quota_does_not_refuse_the_binding_that_releases_pending_copies() {
+fn binding_that_unblocks_pending_dead_letters_is_accepted_despite_a_full_byte_quota() {
     let world = &mut world(vec![source("jobs", expiring(), "amq.fanout"), plain("dead")]);
     world.publish(&[&"x".repeat(1000)[..]; 4]);
     settle(world);
@@ -151,7 +151,7 @@ fn dead_letter_reaches_every_queue_of_a_large_fan_out_in_bounded_steps() {
 }
 
 #[test]
-fn copies_that_version_5_left_waiting_survive_the_upgrade() {
+fn dead_letters_left_pending_by_format_5_survive_the_upgrade() {
     let forward = Forward { dropped: "dead".into(), ..Forward::default() };
     let jobs = Op::CreateQueue(CreateQueue {
         name: "jobs".into(),

@@ -147,7 +147,7 @@ fn a_forward_rule_works_only_while_its_owner_may_read_and_publish() {
 }
 
 #[test]
-fn a_route_works_only_while_its_owner_may_consume_the_subject() {
+fn subject_route_works_only_while_its_owner_may_consume_the_subject() {
     for version in [1, 2] {
         let mut both = Both::new(version);
         both.set(Some(vec![Grant {
@@ -164,7 +164,7 @@ fn a_route_works_only_while_its_owner_may_consume_the_subject() {
 }
 
 #[test]
-fn a_message_that_a_client_publishes_keeps_its_headers_and_has_no_history() {
+fn client_supplied_forwarding_headers_are_not_treated_as_history_since_format_2() {
     for version in [1, 2] {
         let mut both = Both::new(version);
         both.run(Op::CreateQueue(plain("dead"))).expect("a queue");
@@ -179,7 +179,7 @@ fn a_message_that_a_client_publishes_keeps_its_headers_and_has_no_history() {
 }
 
 #[test]
-fn a_cycle_of_rules_is_reported_and_does_not_loop() {
+fn cycle_of_forwarding_rules_raises_a_warning_and_does_not_loop() {
     let mut both = Both::new(2);
     both.run(Op::CreateQueue(ring("a", ""))).expect("a queue");
     both.run(Op::CreateQueue(ring("b", "a"))).expect("a queue");

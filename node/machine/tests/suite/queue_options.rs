@@ -39,7 +39,7 @@ fn offer(world: &mut World, bodies: &[&str]) -> Result<Reply, Refusal> {
 }
 
 #[test]
-fn length_limit_drops_neither_held_messages_nor_those_that_a_consumer_can_take() {
+fn length_limit_does_not_drop_leased_or_immediately_deliverable_messages() {
     let world = &mut limited(2, 0, OnFull::DropOldest);
     world.attach(1, 3);
     world.publish(&["x"; 7]);
@@ -51,7 +51,7 @@ fn length_limit_drops_neither_held_messages_nor_those_that_a_consumer_can_take()
 }
 
 #[test]
-fn limit_of_zero_keeps_only_what_is_delivered_at_once() {
+fn queue_with_max_length_zero_drops_messages_that_cannot_be_delivered_immediately() {
     let world = &mut limited(0, 0, OnFull::DropOldest);
     world.publish(&["a"]);
     world.attach(1, 1);
@@ -60,7 +60,7 @@ fn limit_of_zero_keeps_only_what_is_delivered_at_once() {
 }
 
 #[test]
-fn parked_and_held_messages_do_not_fill_a_rejecting_queue() {
+fn dead_lettered_and_leased_messages_do_not_count_towards_the_reject_publish_limit() {
     let world = &mut limited(1, 0, OnFull::Reject);
     world.attach(1, 2);
     world.publish(&["a", "b", "c"]);
@@ -71,7 +71,7 @@ fn parked_and_held_messages_do_not_fill_a_rejecting_queue() {
 }
 
 #[test]
-fn byte_limit_counts_only_bodies() {
+fn queue_byte_limit_counts_only_message_bodies() {
     for on_full in [OnFull::DropOldest, OnFull::Reject] {
         let world = &mut limited(0, 1000, on_full);
         (0..101).for_each(|_| drop(offer(world, &["0123456789"])));
@@ -80,7 +80,7 @@ fn byte_limit_counts_only_bodies() {
 }
 
 #[test]
-fn single_active_consumer_gets_only_the_requeued_message_again_and_is_replaced_when_it_leaves() {
+fn single_active_consumer_keeps_other_leases_on_requeue_and_fails_over_on_disconnect() {
     let world =
         &mut world(QueueSettings::default(), QueueOptions { single_active: true, ..QueueOptions::default() });
     let (first, second) = (world.attach(1, 3), world.attach(2, 9));
@@ -96,7 +96,7 @@ fn single_active_consumer_gets_only_the_requeued_message_again_and_is_replaced_w
 }
 
 #[test]
-fn consumer_of_lower_priority_gets_only_what_the_others_have_no_credit_for() {
+fn low_priority_consumer_gets_messages_only_when_the_others_reach_their_prefetch_limit() {
     let world = &mut world(QueueSettings::default(), QueueOptions::default());
     let low = attach(world, 1, 9, (-1, false));
     attach(world, 2, 3, (0, false));
@@ -106,7 +106,7 @@ fn consumer_of_lower_priority_gets_only_what_the_others_have_no_credit_for() {
 }
 
 #[test]
-fn only_a_discarding_consumer_removes_what_it_parks() {
+fn rejected_message_is_deleted_instead_of_parked_only_if_its_consumer_sets_discards() {
     for (discards, left) in [(true, 0), (false, 1)] {
         let world = &mut world(QueueSettings::default(), QueueOptions::default());
         attach(world, 1, 1, (0, discards));

@@ -89,7 +89,7 @@ fn retry_backoff_doubles_up_to_its_maximum_unless_a_delay_is_given() {
 }
 
 #[test]
-fn retry_with_the_shortest_delay_is_not_overtaken() {
+fn message_retried_with_a_1_ms_delay_is_redelivered_before_later_messages() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a", "b"]);
     world.attach(1, 1);

@@ -69,7 +69,7 @@ pub fn everything_new(first: u64) -> Vec<Op> {
 }
 
 #[test]
-fn status_follows_a_message_to_its_result_and_then_expires() {
+fn message_status_tracks_progress_and_result_and_then_expires() {
     let mut world = keeping();
     assert_eq!(status(&world, "1042"), None);
     world.one(publish("jobs", [with_id(1042)])).expect("it has room");
@@ -121,7 +121,7 @@ fn finished() -> World {
 }
 
 #[test]
-fn reused_id_never_shows_the_outcome_of_the_earlier_message() {
+fn status_of_a_reused_message_id_never_shows_the_earlier_outcome() {
     let mut world = finished();
     world.one(publish("jobs", [with_id(1)])).expect("it has room");
     world.one(Op::Purge(Purge { name: "jobs".into(), ..Purge::default() })).expect("it exists");
@@ -129,7 +129,7 @@ fn reused_id_never_shows_the_outcome_of_the_earlier_message() {
 }
 
 #[test]
-fn statuses_are_freed_with_their_option_or_their_subscription() {
+fn message_statuses_are_deleted_when_tracking_is_disabled_or_the_subscription_is_deleted() {
     let delete =
         Op::DeleteSub(DeleteSub { queue: "jobs".into(), name: "default".into(), ..DeleteSub::default() });
     for op in [set_options("jobs", SubOptions::default()), delete] {
@@ -164,12 +164,12 @@ fn rows_of_lookups(messages: u64) -> Vec<u64> {
 }
 
 #[test]
-fn status_lookup_reads_as_many_rows_among_thousands_of_messages_as_among_ten() {
+fn status_lookup_cost_is_the_same_for_ten_and_for_thousands_of_messages() {
     assert_eq!(rows_of_lookups(20_000), rows_of_lookups(10));
 }
 
 #[test]
 #[ignore = "full tier: slow"]
-fn status_lookup_reads_as_many_rows_among_a_million_messages_as_among_ten() {
+fn status_lookup_cost_is_the_same_for_ten_and_for_a_million_messages() {
     assert_eq!(rows_of_lookups(1_000_000), rows_of_lookups(10));
 }

@@ -44,7 +44,7 @@ fn start(at: u64) -> Start {
 }
 
 #[test]
-fn recreated_queue_continues_positions_and_tokens() {
+fn recreated_queue_does_not_reuse_message_positions_or_lease_tokens() {
     let (mut world, old, new) = made_again();
     assert_eq!((new.position, new.token), (4, 4));
     for times in 1..4 {
@@ -143,7 +143,7 @@ fn take(world: &mut World, subscription: &str, name: u8) -> Got {
 }
 
 #[test]
-fn recreated_subscription_continues_lease_tokens() {
+fn recreated_subscription_does_not_reuse_lease_tokens() {
     let mut world = World::with_queue(Order::None);
     let make = |world: &mut World, name: &str| {
         let (queue, name) = ("jobs".into(), name.into());

@@ -70,7 +70,7 @@ fn unknown_operation_or_field_makes_an_entry_unreadable() {
 }
 
 #[test]
-fn a_version_is_raised_once_and_never_lowered() {
+fn format_version_is_raised_once_and_never_lowered() {
     let mut store = MemoryStore::new();
     let mut raised = |to| {
         let applied = applied(&mut store, NEXT, &of_version(1, vec![raise(to), tick()]));

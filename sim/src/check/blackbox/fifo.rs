@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn accepts_returned_and_unobserved_leases() {
+    fn fifo_check_accepts_redeliveries_and_deliveries_that_no_client_saw() {
         let mut story = Story::default();
         story.delivered(5, 3, 3, 1, 3); // 1 and 2 went to somebody who died
         story.delivered(5, 1, 4, 1, 1);

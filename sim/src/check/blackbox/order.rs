@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn later_parking_does_not_excuse_reordering() {
+    fn detects_reordering_even_if_the_skipped_message_is_dead_lettered_later() {
         let mut story = story(true);
         story.delivered(6, 4, 5, 1, 4);
         story.delivered(7, 2, 6, 1, 2);

@@ -99,12 +99,12 @@ mod tests {
     }
 
     #[test]
-    fn the_last_position_counts_publishes_through_exchanges() {
+    fn reported_last_position_must_include_publishes_through_exchanges() {
         assert_eq!(accepted_last_positions(|| confirmed(&[("q", 1), ("q", 2)])), [2]);
     }
 
     #[test]
-    fn an_unanswered_publish_or_a_dead_letter_may_add_a_message() {
+    fn queue_stats_may_include_an_unconfirmed_publish_or_a_dead_letter() {
         let unanswered = || {
             let mut story = confirmed(&[("q", 1)]);
             story.invoke(1, publish());

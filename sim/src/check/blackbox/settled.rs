@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn accepts_leases_that_each_end_once() {
+    fn accepts_a_history_in_which_each_lease_is_settled_at_most_once() {
         let mut story = story();
         story.settled(5, 1, 1, How::Ack, Answer::Refused("STALE_LEASE".into()));
         story.acked(6, 1, 2);

@@ -1,5 +1,7 @@
-//! The dead letters of the conservation drill that route by key: odd numbers have no binding until the end,
-//! and one of the two bindings for even numbers stops whenever its owner's grant is revoked.
+//! Tests that dead letters are not lost when they are routed by key and cannot be delivered yet.
+//!
+//! Odd-numbered messages match no binding until the end. Even-numbered ones match two bindings, one of which
+//! stops routing whenever the user who created it loses permission. All must arrive eventually.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

@@ -1,8 +1,8 @@
-//! Tests that no confirmed message is lost while targets are full, deleted or unbound, the owner of the
-//! topology is deleted, and nodes crash. The check uses only what clients saw, so the reference model
-//! cannot excuse a loss.
+//! Tests that no confirmed message is lost on its way to a dead-letter or fan-out queue. Meanwhile, those
+//! queues are full, deleted or unbound, the user who declared them is deleted, and nodes crash.
 //!
-//! Each source queue holds one message, so every publish pushes the one before it out to the targets.
+//! Each source queue holds one message, so every publish dead-letters the previous one. The check uses only
+//! what clients saw, so a bug shared by the server and its reference model cannot hide a loss.
 
 mod by_key;
 mod one_shot;

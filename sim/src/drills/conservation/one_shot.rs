@@ -1,5 +1,5 @@
-//! Makes the service calls behind the HTTP API: publishes with idempotency keys, one-shot receives, and
-//! acknowledgements by lease. Each confirmed message must be stored once, until it is acknowledged.
+//! Tests that the stateless calls behind the HTTP API lose and duplicate no messages. It publishes with
+//! idempotency keys, receives without a consumer session, and acknowledges in separate requests.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

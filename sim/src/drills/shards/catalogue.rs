@@ -1,5 +1,8 @@
-//! Scripted cases in which a data shard depends on its copy of the catalogue. There are three members of
-//! shard 0 and three data nodes, in three zones of two.
+//! Tests that data shards (the Raft groups that store queues) stay correct when their copy of the cluster
+//! metadata is stale, or when their replicas move or fail.
+//!
+//! Shard 0 owns this metadata, called the catalogue: users, nodes and the placement of namespaces. The
+//! cluster has six nodes in three zones, and three of the nodes host shard 0.
 
 use std::rc::Rc;
 

@@ -1,8 +1,9 @@
-//! Random faults while shards are created, moved and repaired, and nodes come and go.
+//! Injects random faults while shards (Raft groups) are created, moved and repaired, and nodes join and
+//! leave.
 //!
-//! The seed chooses 3 to 7 nodes, 1 to 3 namespaces in data shards, and one or two more shards for the
-//! partitioned queues. Every third seed begins on format version 5. Each takes a backup between its last
-//! faults, and a third of them restore it at the end.
+//! The seed chooses 3 to 7 nodes, 1 to 3 namespaces in data shards, and one or two more shards for
+//! partitioned queues. Every third seed starts on format version 5. Every simulation takes a backup near the
+//! end of its faults, and a third of them then restore it.
 
 use quorate_client::{NewUser, Reason};
 use quorate_machine::Versions;

@@ -1,8 +1,8 @@
-//! Drills for clusters with data shards. Each namespace runs the order workload, and `invariants` watches all
-//! replicas at every step.
+//! Scripted scenarios (drills) for clusters with several shards, each a Raft group. An order-processing
+//! application runs in each namespace, while `invariants` checks all replicas.
 //!
-//! `chaos` applies random faults and moves, `catalogue` scripts the cases in which a copy of the catalogue
-//! matters, `loss` covers backup, restore and recovery, and `partitions` covers partitioned queues.
+//! `chaos` injects random faults and moves replicas, `catalogue` tests stale cluster metadata, `loss` tests
+//! backup, restore and recovery, and `partitions` tests partitioned queues.
 
 pub(super) mod catalogue;
 pub(super) mod chaos;

@@ -38,7 +38,7 @@ fn only_the_last_eight_failure_reasons_are_kept() {
 }
 
 #[test]
-fn parking_a_key_includes_its_later_messages_but_not_earlier_ones() {
+fn dead_lettering_a_whole_key_takes_its_later_messages_but_not_earlier_leased_ones() {
     let mut world = World::new(parking_keys(1));
     world.publish(&keyed("aaab"));
     let one = world.attach("", 1, 9);
@@ -70,7 +70,7 @@ fn redriving_one_message_of_a_parked_key_resumes_delivery_for_the_key() {
 }
 
 #[test]
-fn parked_key_resumes_after_discarding_the_whole_key_but_not_one_message() {
+fn dead_lettered_key_is_unblocked_by_a_discard_by_key_but_not_by_a_discard_by_position() {
     let mut world = World::new(parking_keys(1));
     world.publish(&keyed("aab"));
     let one = world.attach("", 1, 9);
@@ -86,7 +86,7 @@ fn parked_key_resumes_after_discarding_the_whole_key_but_not_one_message() {
 }
 
 #[test]
-fn parked_key_with_no_messages_left_still_parks_new_ones() {
+fn new_messages_of_a_dead_lettered_key_are_dead_lettered_even_if_no_old_ones_remain() {
     let mut world = World::new(parking_keys(1));
     world.publish(&keyed("a"));
     let one = world.attach("", 1, 9);
@@ -127,7 +127,7 @@ fn take(position: u64) -> Op {
 }
 
 #[test]
-fn message_parked_along_with_its_key_keeps_its_attempt_count() {
+fn message_dead_lettered_only_because_of_its_key_keeps_its_attempt_count() {
     let mut world = World::new(parking_keys(3));
     world.publish(&keyed("aa"));
     let one = world.attach("", 1, 9);

@@ -29,7 +29,7 @@ fn acks_are_applied_before_retries_and_parking() {
 }
 
 #[test]
-fn each_message_in_a_failed_range_uses_its_own_attempt_count() {
+fn messages_retried_together_each_use_their_own_attempt_count() {
     let mut world = World::new(exhausting(Order::Total, 2, OnExhausted::Park));
     world.publish(&keyed("-"));
     let one = world.attach("", 1, 9);
@@ -83,7 +83,7 @@ fn backoff_doubles_up_to_the_maximum_and_jitter_shortens_it() {
 }
 
 #[test]
-fn missing_failure_reason_rejects_one_range_but_an_oversized_one_the_whole_request() {
+fn bad_failure_reason_index_fails_its_range_and_oversized_reason_fails_the_whole_request() {
     let mut world = World::new(settings(Order::None));
     world.publish(&keyed("---"));
     let consumer = world.attach("", 1, 9);

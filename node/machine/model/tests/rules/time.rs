@@ -68,7 +68,7 @@ fn parked_messages_never_expire() {
 }
 
 #[test]
-fn message_parked_along_with_its_key_outlives_its_ttl() {
+fn message_dead_lettered_only_because_of_its_key_does_not_expire() {
     for (wait_ms, states) in [(60, "1r"), (40, "1.")] {
         let mut world = World::new(exhausting(Order::Key, 1, OnExhausted::ParkKey));
         let message = Message { key: "a".into(), ..expiring(50) };

@@ -33,7 +33,7 @@ fn with_two_queues() -> Cluster {
 }
 
 #[test]
-fn full_queue_behind_an_exchange_delays_only_its_own_copies() {
+fn full_queue_bound_to_an_exchange_does_not_delay_messages_for_other_queues() {
     let cluster = &mut with_two_queues();
     let first = [direct("small", "a"), direct("both", "b")];
     cluster.ok(1, cluster.routed(1, &[&first, &[direct("large", "c"), direct("small", "d")]]));
@@ -45,7 +45,7 @@ fn full_queue_behind_an_exchange_delays_only_its_own_copies() {
 }
 
 #[test]
-fn unroutable_message_is_refused_or_reported_by_its_transaction() {
+fn unroutable_message_fails_its_transaction_or_is_reported_if_tolerated() {
     let cluster = &mut with_two_queues();
     let mut command =
         cluster.routed(1, &[&[direct("large", "a")], &[direct("lost", "b"), direct("both", "c")]]);
@@ -59,7 +59,7 @@ fn unroutable_message_is_refused_or_reported_by_its_transaction() {
 }
 
 #[test]
-fn deleting_a_queue_discards_its_routed_copies_but_not_messages_that_name_it() {
+fn deleting_a_queue_drops_in_transit_messages_from_exchanges_but_keeps_direct_publishes() {
     let cluster = &mut with_two_queues();
     cluster.ok(1, cluster.routed(1, &[&[direct("both", "a")]]));
     cluster.ok(1, transact(&bound(1), "small", &assigned(0, "b")));
@@ -70,7 +70,7 @@ fn deleting_a_queue_discards_its_routed_copies_but_not_messages_that_name_it() {
 }
 
 #[test]
-fn routed_copy_is_fitted_to_its_queue() {
+fn message_routed_to_a_queue_without_priorities_loses_its_priority() {
     let cluster = &mut with_two_queues();
     cluster.ok(1, cluster.routed(1, &[&[Message { priority: 3, ..direct("large", "a") }]]));
     cluster.drain();
@@ -94,7 +94,7 @@ fn widest_fan_out_fits_in_an_entry_and_a_wider_one_is_refused() {
 }
 
 #[test]
-fn body_that_queues_share_arrives_whole_through_an_exchange() {
+fn large_body_fanned_out_across_partitions_arrives_intact_in_every_queue() {
     let cluster = &mut Cluster::with([partitioned(plain("jobs"), 2)]);
     cluster.define(plain("audit"));
     ["jobs", "audit"].into_iter().for_each(|queue| cluster.define(bind("amq.fanout", queue, "")));

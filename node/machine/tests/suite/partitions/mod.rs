@@ -247,7 +247,7 @@ pub fn everything_new() -> Vec<Op> {
 }
 
 #[test]
-fn samples_of_relays_are_stored() {
+fn sample_cross_partition_commands_are_accepted_and_store_their_messages() {
     let mut world = World::new();
     for op in [plain("jobs").into(), add_partition(1)].into_iter().chain(everything_new()) {
         let reply = world.one(op);

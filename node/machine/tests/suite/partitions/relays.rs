@@ -44,7 +44,7 @@ impl Cluster {
 }
 
 #[test]
-fn repeated_relay_is_stored_once() {
+fn messages_resent_between_partitions_are_stored_once() {
     let cluster = &mut with_jobs();
     cluster.ok(0, publish("", "jobs", &assigned(1, "ab")));
     let first = cluster.relay_of((0, 1), Cargo::Placed);
@@ -57,7 +57,7 @@ fn repeated_relay_is_stored_once() {
 }
 
 #[test]
-fn messages_wait_for_the_definition_of_their_queue() {
+fn messages_for_another_partition_wait_until_their_queue_exists_there() {
     let cluster = &mut Cluster::new();
     cluster.ok(0, partitioned(plain("jobs"), 2));
     cluster.ok(0, publish("", "jobs", &assigned(1, "a")));
@@ -70,7 +70,7 @@ fn messages_wait_for_the_definition_of_their_queue() {
 }
 
 #[test]
-fn messages_never_enter_an_earlier_or_later_queue_of_the_same_name() {
+fn in_transit_messages_never_enter_another_incarnation_of_a_recreated_queue() {
     let cluster = &mut with_jobs();
     cluster.ok(1, publish(&bound(1), "jobs", &assigned(0, "o")));
     cluster.ok(0, delete("jobs"));
@@ -87,7 +87,7 @@ fn messages_never_enter_an_earlier_or_later_queue_of_the_same_name() {
 }
 
 #[test]
-fn parcel_larger_than_the_limit_of_its_target_is_taken_in_parts() {
+fn cross_partition_batch_over_the_target_queue_length_limit_is_accepted_in_parts() {
     let cluster = &mut Cluster::with([partitioned(limited("jobs", 2, OnFull::Reject), 2)]);
     cluster.ok(0, publish("", "jobs", &assigned(1, "abcde")));
     let relay = cluster.relay_of((0, 1), Cargo::Placed);
@@ -103,7 +103,7 @@ fn parcel_larger_than_the_limit_of_its_target_is_taken_in_parts() {
 }
 
 #[test]
-fn full_outbox_refuses_only_what_is_for_its_target() {
+fn full_outbox_for_one_partition_rejects_only_publishes_that_involve_that_partition() {
     let cluster = &mut Cluster::with([partitioned(plain("jobs"), 3)]);
     cluster.0.iter_mut().for_each(|world| world.unchecked = true);
     let body = vec![0; TRANSIT_BYTES_MAX as usize / 8].into();
@@ -124,7 +124,7 @@ fn full_outbox_refuses_only_what_is_for_its_target() {
 }
 
 #[test]
-fn changes_are_refused_while_too_many_wait_for_a_partition() {
+fn queue_updates_are_rejected_while_too_many_have_not_reached_another_partition() {
     let cluster = &mut with_jobs();
     cluster.world(0).unchecked = true;
     (1..=DEFINITIONS_IN_TRANSIT_MAX).for_each(|limit| drop(cluster.ok(0, set_limit("jobs", limit))));
@@ -138,7 +138,7 @@ fn changes_are_refused_while_too_many_wait_for_a_partition() {
 }
 
 #[test]
-fn parcels_after_a_data_loss_are_not_taken_for_repeats() {
+fn messages_from_a_partition_restored_from_backup_are_not_mistaken_for_duplicates() {
     let cluster = &mut with_jobs();
     let backup = cluster.store(1).clone();
     cluster.ok(1, publish(&bound(1), "jobs", &assigned(0, "abc")));
@@ -151,7 +151,7 @@ fn parcels_after_a_data_loss_are_not_taken_for_repeats() {
 }
 
 #[test]
-fn partition_that_lost_its_state_adopts_the_next_definition() {
+fn partition_that_lost_its_state_recovers_the_queue_configuration_on_the_next_update() {
     let cluster = &mut with_jobs();
     let (queue, name) = (|| "jobs".to_owned(), || "audit".to_owned());
     let backup = cluster.store(1).clone();
@@ -172,7 +172,7 @@ fn partition_that_lost_its_state_adopts_the_next_definition() {
 }
 
 #[test]
-fn restored_partition_adopts_a_queue_that_was_created_again_with_other_fixed_settings() {
+fn restored_partition_adopts_the_immutable_settings_of_a_queue_recreated_since_the_backup() {
     let keyed = Settings { order: Order::Key.into(), ..Settings::default() };
     let with = |settings, queue| CreateQueue { settings, queue, ..plain("jobs") };
     let (none, retain) = (QueueSettings::default(), Retain { latest_per_key: true, ..Retain::default() });
@@ -209,7 +209,7 @@ fn restored_partition_adopts_a_queue_that_was_created_again_with_other_fixed_set
 }
 
 #[test]
-fn change_that_partition_0_accepts_is_adopted_by_one_with_messages_and_consumers() {
+fn subscription_update_accepted_by_partition_0_also_applies_to_a_busy_partition() {
     let cluster = &mut with_jobs();
     cluster.ok(1, publish(&bound(1), "jobs", &assigned(1, "abc")));
     cluster.ok(1, attach(&bound(1), "jobs", 1));
@@ -268,7 +268,7 @@ fn partition_is_not_deleted_while_it_has_messages_in_transit() {
 }
 
 #[test]
-fn repeated_batch_waits_for_the_same_messages() {
+fn retried_cross_partition_publish_waits_for_the_original_messages_without_duplicating_them() {
     let cluster = &mut with_jobs();
     let (producer, epoch) = cluster.open(0);
     let messages = [assigned(1, "ab"), assigned(0, "c"), assigned(1, "d")].concat();
@@ -294,7 +294,7 @@ fn repeated_batch_waits_for_the_same_messages() {
 }
 
 #[test]
-fn repeated_transaction_and_relay_wait_for_the_same_messages() {
+fn retried_cross_partition_transaction_waits_for_the_original_message_and_stores_it_once() {
     let cluster = &mut with_jobs();
     let (producer, epoch) = cluster.open(3);
     let command = Transact { producer, epoch, seq: 1, ..transact(&bound(3), "jobs", &assigned(1, "a")) };

@@ -76,7 +76,7 @@ fn exclusive(namespace: &str) -> Attach {
 }
 
 #[test]
-fn settings_that_cannot_hold_across_partitions_are_refused() {
+fn settings_that_cannot_be_enforced_across_partitions_are_rejected() {
     let cluster = &mut with_jobs(2);
     cluster.assert_invalid(0, partitioned(CreateQueue { settings: total(), ..plain("new") }, 2), "order");
     cluster.assert_invalid(0, CreateSub { settings: total(), ..sub("new") }, "order");
@@ -107,7 +107,7 @@ fn settings_that_cannot_hold_across_partitions_are_refused() {
 }
 
 #[test]
-fn queue_with_such_settings_cannot_be_raised() {
+fn partition_count_cannot_be_increased_for_a_queue_with_incompatible_settings() {
     let declare = |options| vec![DeclareQueue { create: plain("jobs"), options, replace: false }.into()];
     let after = |op: Op| vec![plain("jobs").into(), op];
     let mut latest = plain("jobs");
@@ -128,7 +128,7 @@ fn queue_with_such_settings_cannot_be_raised() {
 }
 
 #[test]
-fn too_few_partitions_is_the_last_refusal() {
+fn too_few_partitions_error_is_returned_only_for_an_otherwise_valid_request() {
     let cluster = &mut with_jobs(2);
     let lacking = |command| PartitionQueue { lacks_partitions: true, ..command };
     let create = |create| lacking(PartitionQueue { create, partitions: 9, ..PartitionQueue::default() });
@@ -143,7 +143,7 @@ fn too_few_partitions_is_the_last_refusal() {
 }
 
 #[test]
-fn definitions_are_refused_in_a_single_partition() {
+fn queue_and_subscription_changes_addressed_to_one_partition_are_rejected() {
     let cluster = &mut with_jobs(2);
     for at in 0..2 {
         let create = || CreateQueue { namespace: bound(at), ..plain("new") };
@@ -210,7 +210,7 @@ fn seeing(namespace: &str) -> Vec<Op> {
 }
 
 #[test]
-fn operations_that_see_messages_need_a_partition() {
+fn operations_on_stored_messages_of_a_partitioned_queue_must_name_a_partition() {
     let required = Refusal::PartitionRequired { queue: jobs(), partitions: 3 };
     let cluster = &mut with_jobs(3);
     cluster.ok(0, publish("", "jobs", &assigned(0, "a")));
@@ -224,7 +224,7 @@ fn operations_that_see_messages_need_a_partition() {
 }
 
 #[test]
-fn reads_that_see_messages_need_a_partition() {
+fn reading_messages_of_a_partitioned_queue_requires_naming_a_partition() {
     let cluster = with_jobs(3);
     let store = cluster.store(0);
     let reads = |namespace: &str| {
@@ -277,7 +277,7 @@ impl Cluster {
 }
 
 #[test]
-fn kv_keys_are_refused_beside_a_lease_of_a_queue_with_another_count() {
+fn transaction_cannot_combine_kv_keys_and_a_lease_if_their_partition_counts_differ() {
     let cluster = &mut Cluster::with([partitioned(plain("first"), 2), partitioned(plain("jobs"), 3)]);
     for (queue, session) in [("first", 1), ("jobs", 2)] {
         cluster.ok(1, publish(&bound(1), queue, &assigned(1, "a")));
@@ -303,7 +303,7 @@ fn kv_keys_are_refused_beside_a_lease_of_a_queue_with_another_count() {
 }
 
 #[test]
-fn key_count_follows_the_first_queue_and_then_the_last_remapped_one() {
+fn kv_partition_count_comes_from_the_first_queue_until_a_queue_is_repartitioned() {
     let cluster = &mut Cluster::with([
         partitioned(plain("a"), 2),
         partitioned(plain("b"), 2),

@@ -1,5 +1,6 @@
-//! Transfers between accounts in different partitions. A debit changes its account's local KV key and
-//! publishes a numbered credit for the other account, in one transaction.
+//! Simulates bank transfers between accounts in different partitions, to test cross-partition transactions.
+//! Each transaction debits one account in the key-value store and publishes a numbered message that credits
+//! the other account.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,6 @@
-//! Creates queues and subscriptions, and publishes as soon as partition 0 has them, while other partitions
-//! may not. Every third change deletes a queue with messages in transit.
+//! Tests publishing to a partitioned queue while its configuration is still spreading from partition 0 to the
+//! other partitions. It repeatedly creates a queue, adds a subscription, and deletes a queue that has
+//! messages in transit between partitions.
 
 use std::cell::{Cell, RefCell};
 

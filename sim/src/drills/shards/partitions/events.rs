@@ -1,5 +1,7 @@
-//! Publishes that enter at any partition, each followed at once by a direct one with the same key. A consumer
-//! with credit 1 parks every fourth message, and a rule forwards those to an unpartitioned queue.
+//! Tests that messages with the same key stay in order when they are relayed between partitions.
+//!
+//! A client publishes through a random partition, then sends another message with the same key directly. A
+//! consumer checks the order and dead-letters every fourth message to an unpartitioned queue.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

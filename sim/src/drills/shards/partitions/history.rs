@@ -1,4 +1,5 @@
-//! Publishes numbered messages by each route, records the answers, and compares them with the queues' logs.
+//! Publishes numbered messages to partitioned queues (by queue name, by subject or through an exchange) and
+//! records each response. At the end, it checks those records against the messages in each partition.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,6 +1,7 @@
-//! A workload on partitioned queues, which the drill `shards` runs too, and the short drill `partitions`.
+//! Simulated clients that test partitioned queues, in both the `partitions` and the `shards` scenario.
 //!
-//! The queues retain all messages, so the final check compares each partition's log with what clients saw.
+//! The queues retain all messages, so the final check can compare each partition's contents with what clients
+//! saw.
 
 mod bank;
 mod definitions;
