@@ -140,7 +140,8 @@ fn carry_out<S: Store>(tx: &mut Tx<'_, S>, op: Op) -> Result<Outcome, StoreError
     if let Err(refusal) = validate(&op, tx.version) {
         return Ok(Err(refusal));
     }
-    (tx.placing, tx.sent.span) = (Placing::of(&op), None);
+    tx.placing = Placing::of(&op);
+    tx.sent.begin_command();
     match deferred::apply(tx, op) {
         Ok(reply) => Ok(Ok(reply)),
         Err(Stop::Refused(refusal)) => Ok(Err(refusal)),

@@ -14,7 +14,7 @@ use crate::reply::{Refusal, Reply, Span};
 use crate::shared;
 use crate::store::{Store, StoreError};
 use crate::tables::row::{self, Ids, StoredParcel, Transit};
-use crate::tables::{Key, key};
+use crate::tables::{Key, QueueId, key};
 use crate::tx::Tx;
 
 /// How the messages of the current command get their partitions.
@@ -47,10 +47,22 @@ pub(crate) struct Sent {
     /// By the current command.
     pub(crate) span: Option<Span>,
     parcels: u64,
+    /// Of those, the ones before the current command.
+    earlier: u64,
+}
+
+impl Sent {
+    pub(crate) fn begin_command(&mut self) {
+        (self.span, self.earlier) = (None, self.parcels);
+    }
 }
 
 /// Backpressure: refuses more for an outbox that is full.
 pub(crate) fn check_room<S: Store>(tx: &Tx<'_, S>, namespace: u32, to: &Transit) -> Result<(), Stop> {
+    if tx.sent.parcels - tx.sent.earlier > ENTRY_PARCELS_MAX {
+        let what = "batches that one request sends to other partitions (publish fewer at a time)";
+        return Err(Refusal::LimitReached { what, limit: ENTRY_PARCELS_MAX }.into());
+    }
     // Only the state knows how many parcels a batch makes, so the leader cannot limit them.
     if tx.sent.parcels > ENTRY_PARCELS_MAX {
         return Err(Refusal::Postponed.into());
@@ -69,13 +81,14 @@ pub(crate) fn check_room<S: Store>(tx: &Tx<'_, S>, namespace: u32, to: &Transit)
     Ok(())
 }
 
-/// Appends a parcel to an outbox, and numbers it.
+/// Appends a parcel to an outbox, and numbers it. Returns the shared row of its messages, which is new unless
+/// the parcel names one.
 pub(crate) fn push<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
     to: Transit,
     mut stored: StoredParcel,
-) -> Result<(), StoreError> {
+) -> Result<u64, StoreError> {
     let place = key::transit(namespace, &to);
     let mut outbox = row::get(&tx.rows, &place)?.unwrap_or(to);
     let (count, messages) = (stored.parcel.lengths.len() as u64, std::mem::take(&mut stored.parcel.messages));
@@ -88,7 +101,10 @@ pub(crate) fn push<S: Store>(
     ids.last_relayed = first + count - 1;
     tx.put_message(&key::ids(), &ids)?;
     (stored.parcel.number, stored.outbox) = (first, Bytes::copy_from_slice(&place));
-    stored.shared = shared::create(tx, namespace, messages, Vec::new())?;
+    match stored.shared {
+        0 => stored.shared = shared::create(tx, namespace, messages, Vec::new())?,
+        known => shared::pin(tx, (QueueId::shared(namespace), known))?,
+    }
     tx.rows.insert(&key::parcel(first), stored.encode_to_vec().into())?;
     tx.rows.insert(&key::transit_order(&place, first), Bytes::new())?;
     tx.sent.span = Span::join(tx.sent.span, Some(Span { first, last: ids.last_relayed }));
@@ -96,7 +112,7 @@ pub(crate) fn push<S: Store>(
     if tx.effects.last() != Some(&Effect::InTransit) {
         tx.effects.push(Effect::InTransit);
     }
-    Ok(())
+    Ok(stored.shared)
 }
 
 pub(crate) fn trim<S: Store>(tx: &mut Tx<'_, S>, command: &TrimRelayed) -> Done {

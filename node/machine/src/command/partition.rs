@@ -79,7 +79,7 @@ pub struct Parcel {
     /// An exchange chose their queue. They are fitted to it, and discarded if it has been deleted.
     #[prost(bool, tag = "6")]
     pub is_routed: bool,
-    /// Of placed messages: the [`Definition::origin`] of their queue.
+    /// Of placed and routed messages: the id of their queue in partition 0.
     #[prost(uint64, tag = "7")]
     pub origin: u64,
     /// Of placed messages: the number of the last definition of their queue that the source has. They wait
@@ -108,6 +108,9 @@ pub struct ExchangeRoute {
     /// Ascending indexes among all messages that the transaction publishes through exchanges.
     #[prost(uint32, repeated, tag = "2")]
     pub numbers: Vec<u32>,
+    /// Its id in partition 0. A later queue of its name gets none of them.
+    #[prost(uint64, tag = "3")]
+    pub id: u64,
 }
 
 impl Parcel {

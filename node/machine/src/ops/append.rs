@@ -18,7 +18,7 @@ use crate::limits::{CHUNK_MESSAGES_WITH_ROWS_MAX, PRIORITY_MAX, PUBLISH_MESSAGES
 use crate::message::{DELAYED, EXPIRES, IDENTIFIED, KEYED, Message, PRIORITISED, attributes};
 use crate::reply::{PositionRun, Refusal};
 use crate::store::{Store, StoreError};
-use crate::subs::capacity::{check_room, make_room};
+use crate::subs::capacity::{check_room, is_excepted, is_oversized, make_room};
 use crate::subs::chunks::{expiries, note_expiry};
 use crate::subs::scan::look_at_new;
 use crate::subs::skip::skip_lost;
@@ -183,7 +183,7 @@ fn admit<S: Store>(
     let lengths = messages.whole_lengths();
     let lengths = if known.is_empty() { lengths } else { fresh(&lengths).into() };
     check_room(tx, queue, (&lengths, messages.omitted()), messages.is_copy)?;
-    if !lengths.is_empty() {
+    if !lengths.is_empty() && !is_excepted(tx, queue, &lengths)? {
         ready_limit::check_room(tx, queue, || fresh(&messages.body_sizes()))?;
     }
     Ok(known)
@@ -234,8 +234,11 @@ impl Plan<'_> {
         if positions.iter().any(|run| !run.duplicate) {
             let new = known.iter().filter(|known| known.is_none()).count();
             let count = if known.is_empty() { lengths.len() } else { new };
-            ready_limit::make_room(tx, queue, count as u64)?;
-            make_room(tx, queue, (count as u64, bytes.len() as u64 + u64::from(messages.omitted())))?;
+            // It would drop everything, itself included.
+            if !is_oversized(tx, queue, lengths) {
+                ready_limit::make_room(tx, queue, count as u64)?;
+                make_room(tx, queue, (count as u64, bytes.len() as u64 + u64::from(messages.omitted())))?;
+            }
             superseded.sort_unstable();
             sweep::after_publish(tx, queue, &superseded)?;
         }

@@ -59,7 +59,7 @@ fn append<S: Store>(tx: &mut Tx<'_, S>, of: &Unsent, position: u64, message: Mes
         Messages { forwarded, is_copy: true, ..Messages::new(&lengths, &bytes, attributes(&copy), 0) };
     let Some(to) = to else {
         let Partitioning { namespace, own, .. } = source.unwrap_or_default();
-        return split::pass_to_first(tx, (of.namespace, &namespace, own), &of.to, messages, false);
+        return split::pass_to_first(tx, (of.namespace, &namespace, own), &of.to, messages);
     };
     messages.check_attributes(tx, to)?;
     append::plan(tx, to, messages)?.carry_out(tx)?;

@@ -131,6 +131,9 @@ fn store<S: Store>(
         outbox::check_pressure(tx.queue(queue)?)?;
     }
     if parcel.is_routed {
+        if parcel.origin != queue.queue {
+            return Ok(());
+        }
         let (adapter, all) = (Adapter::of(tx, queue)?, Vec::from_iter(0..messages.lengths.len() as u32));
         return Copies::of_batch(queue.namespace, messages).append(tx, queue, &adapter, &all).map(drop);
     }

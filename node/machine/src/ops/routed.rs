@@ -9,18 +9,19 @@ use super::append::Messages;
 use super::bounds::Bounds;
 use super::copies::Copies;
 use super::{fan_out, split};
-use crate::command::{ExchangeRoute, PublishTo, Tolerance, Transact};
+use crate::command::{ExchangeRoute, Parcel, PublishTo, Tolerance, Transact};
 use crate::error::Stop;
 use crate::exchanges::options::Adapter;
 use crate::exchanges::walk::{Targets, Walk};
 use crate::limits::{FAN_OUT_PENDING_MAX, ROUTED_COPIES_MAX};
+use crate::names::Name;
 use crate::reply::{Placed, PositionRun, Refusal, Transacted};
 use crate::store::Store;
 use crate::tables::QueueId;
-use crate::tables::row::Target;
+use crate::tables::row::{StoredParcel, Target};
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
-use crate::{outbox, quotas};
+use crate::{lookup, outbox, quotas};
 
 /// A queue, and the indexes of its messages.
 type Routed<'t> = (&'t (String, QueueId), Vec<u32>);
@@ -54,11 +55,19 @@ pub(super) fn publish<S: Store>(
         done.unroutable.extend(targets.is_empty().then_some(before + at));
         targets.iter().for_each(|target| queues.entry(target).or_default().push(at));
     }
-    let mut later = Vec::new();
+    // Partitioned queues go first and are never deferred: the reply has to name what is in transit.
+    let (mut queues, mut later, mut partitioned) = (Vec::from_iter(queues), Vec::new(), BTreeSet::new());
+    if tx.namespace(namespace)?.partitioned_queues > 0 {
+        for ((name, id), _) in &queues {
+            let found = lookup::find_partitioned(tx.rows.uncounted(), namespace, Name::stored(name)?)?;
+            partitioned.extend(found.filter(|(_, count)| *count > 0).map(|_| *id));
+        }
+        queues.sort_by_key(|((_, id), _)| !partitioned.contains(id));
+    }
     for (at, (target @ (queue, id), some)) in queues.into_iter().enumerate() {
         let has_room =
             |tx: &mut Tx<'_, S>| Ok::<_, Stop>(at < tx.copies_at_once() && bounds.has_room(tx, *id)?);
-        if tx.version >= OUTBOXES && !(later.is_empty() && has_room(tx)?) {
+        if tx.version >= OUTBOXES && !partitioned.contains(id) && !(later.is_empty() && has_room(tx)?) {
             later.push((target, some));
             continue;
         }
@@ -92,7 +101,9 @@ fn pass<S: Store>(
     let all = Messages::new(&own.lengths, &own.messages, own.attributes, 0);
     let first = count(earlier.iter().filter(|batch| batch.queue == EXCHANGES));
     let (offsets, mut is_routed) = (all.offsets(), vec![false; own.lengths.len()]);
-    for ExchangeRoute { queue, numbers } in &command.exchange_routes {
+    // Queues that get the same messages share their bytes.
+    let mut parcels = BTreeMap::<Vec<usize>, StoredParcel>::new();
+    for ExchangeRoute { queue, numbers, id } in &command.exchange_routes {
         let later = numbers[numbers.partition_point(|at| *at < first)..].iter();
         let some =
             Vec::from_iter(later.map(|at| (at - first) as usize).take_while(|at| *at < is_routed.len()));
@@ -100,8 +111,13 @@ fn pass<S: Store>(
             continue;
         }
         some.iter().for_each(|at| is_routed[*at] = true);
-        let (lengths, bytes, attributes) = all.some(&some, &offsets);
-        split::pass_to_first(tx, from, queue, Messages::new(&lengths, &bytes, attributes, 0), true)?;
+        let stored = parcels.entry(some.clone()).or_insert_with(|| {
+            let (lengths, messages, attributes) = all.some(&some, &offsets);
+            let parcel = Parcel { lengths, messages, attributes, is_routed: true, ..Parcel::default() };
+            StoredParcel { parcel, ..StoredParcel::default() }
+        });
+        stored.parcel.origin = *id;
+        stored.shared = split::pass_parcel(tx, from, queue, stored.clone(), false)?;
         tx.rows.work(some.len() as u64 / 8);
         bounds.check(tx)?;
         let positions = vec![PositionRun { first_position: 0, count: some.len() as u32, duplicate: false }];

@@ -153,19 +153,29 @@ impl Split {
 /// Leaves messages to partition 0, which has every queue, route and exchange.
 pub(super) fn pass_to_first<S: Store>(
     tx: &mut Tx<'_, S>,
-    (id, namespace, source): (u32, &str, u32),
+    from: (u32, &str, u32),
     queue: &str,
     messages: Messages<'_>,
-    is_routed: bool,
 ) -> Result<(), Stop> {
+    let stored = StoredParcel { parcel: parcel_of(messages), ..StoredParcel::default() };
+    pass_parcel(tx, from, queue, stored, messages.is_copy).map(drop)
+}
+
+/// The same for a parcel. Returns its shared row.
+pub(super) fn pass_parcel<S: Store>(
+    tx: &mut Tx<'_, S>,
+    (id, namespace, source): (u32, &str, u32),
+    queue: &str,
+    stored: StoredParcel,
+    is_copy: bool,
+) -> Result<u64, Stop> {
     let (namespace, queue, cargo) = (namespace.into(), queue.into(), Cargo::Unplaced.into());
     let to = Transit { namespace, source, queue, cargo, ..Transit::default() };
     transit::check_room(tx, id, &to)?;
-    if !messages.is_copy {
-        quotas::check_bytes(tx.namespace(id)?, messages.bytes.len() as u64)?;
+    if !is_copy && stored.shared == 0 {
+        quotas::check_bytes(tx.namespace(id)?, stored.parcel.messages.len() as u64)?;
     }
-    let parcel = Parcel { is_routed, ..parcel_of(messages) };
-    Ok(transit::push(tx, id, to, StoredParcel { parcel, ..StoredParcel::default() })?)
+    Ok(transit::push(tx, id, to, stored)?)
 }
 
 /// Passes a batch of a transaction to partition 0, if it runs in another that lacks the batch's queue.
@@ -199,7 +209,7 @@ pub(super) fn pass<S: Store>(
     let (namespace, Some(source @ 1..)) = partitions::split(&command.namespace) else {
         return Err(Refusal::UnknownQueue(queue.into()).into());
     };
-    pass_to_first(tx, (id, namespace, source), queue, messages, false)?;
+    pass_to_first(tx, (id, namespace, source), queue, messages)?;
     Ok(vec![PositionRun { first_position: 0, count: messages.lengths.len() as u32, duplicate: false }])
 }
 

@@ -32,7 +32,7 @@ pub fn routing(store: &impl Read, namespace: &str, messages: &[Message]) -> Resu
     let mut tx = Tx::begin(&mut store, 0, Budget { rows_max: ROUTING_ROWS_MAX })?;
     tx.version = OUTBOXES;
     let (mut walk, mut delays_ms) = (Walk::new(&tx, namespace), Vec::new());
-    let (mut queues, mut copies) = (BTreeMap::<String, Vec<u32>>::new(), 0);
+    let (mut queues, mut copies) = (BTreeMap::<(String, u64), Vec<u32>>::new(), 0);
     for (nth, message) in messages.iter().enumerate() {
         for (name, id) in walk.targets(&tx, message)?.iter() {
             if tx.queue(*id)?.settings.retain.latest_per_key
@@ -41,7 +41,7 @@ pub fn routing(store: &impl Read, namespace: &str, messages: &[Message]) -> Resu
                 let problem = format!("required, because {name:?} retains the latest message per key").into();
                 return Err(Refusal::Invalid { field: "key", problem }.into());
             }
-            queues.entry(name.clone()).or_default().push(nth as u32);
+            queues.entry((name.clone(), id.queue)).or_default().push(nth as u32);
             copies += 1;
         }
         for (found, limit, what) in [
@@ -54,7 +54,7 @@ pub fn routing(store: &impl Read, namespace: &str, messages: &[Message]) -> Resu
         }
         delays_ms.push(walk.delay_ms(message).unwrap_or(0));
     }
-    let routes = queues.into_iter().map(|(queue, numbers)| ExchangeRoute { queue, numbers });
+    let routes = queues.into_iter().map(|((queue, id), numbers)| ExchangeRoute { queue, numbers, id });
     Ok(Routing { routes: routes.collect(), delays_ms })
 }
 

@@ -107,6 +107,7 @@ pub fn relay(
             break;
         }
         let messages = shared::read(store, namespace, stored.shared)?;
+        let origin = if stored.parcel.is_routed { stored.parcel.origin } else { origin };
         parcels.push(Parcel { messages, origin, defined, ..stored.parcel });
     }
     let (source, cargo, queue) = (outbox.source, outbox.cargo.into(), outbox.queue.clone());

@@ -10,6 +10,7 @@ use crate::reply::Refusal;
 use crate::store::{Store, StoreError};
 use crate::tables::row::{Namespace, Queue, Sub};
 use crate::tables::{QueueId, SubId};
+use crate::transit::Placing;
 use crate::tx::Tx;
 use crate::work::Kind;
 use crate::{lookup, outbox, quotas};
@@ -29,7 +30,7 @@ pub(crate) fn check_room<S: Store>(
     }
     let counts = tx.namespace(queue.namespace)?;
     quotas::check_bytes(&if is_copy { Namespace { pinned_bytes: 0, ..*counts } } else { *counts }, more)?;
-    if lengths.is_empty() || !is_limited(tx, queue)? {
+    if lengths.is_empty() || !is_limited(tx, queue)? || is_excepted(tx, queue, lengths)? {
         return Ok(());
     }
     let sizes = sizes(tx, queue)?;
@@ -40,8 +41,27 @@ pub(crate) fn check_room<S: Store>(
     }
 }
 
-/// The same of rows that were read: why messages would be refused. The first subscription that lags too far
-/// is named, of those that `names` tells.
+/// Whether these are one relayed message that alone exceeds the queue's byte limit. Its publisher can no
+/// longer be told, and it would block its outbox forever.
+pub(crate) fn is_oversized<S: Store>(tx: &Tx<'_, S>, queue: QueueId, lengths: &[u32]) -> bool {
+    let limit = || tx.loaded_queue(queue).map_or(0, |row| row.settings.max_bytes);
+    matches!(tx.placing, Placing::Arrived | Placing::Passing)
+        && matches!(lengths, [only] if is_over((*only).into(), limit()))
+}
+
+/// Such a message enters a queue that is empty, or that never makes publishers wait.
+pub(crate) fn is_excepted<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    lengths: &[u32],
+) -> Result<bool, StoreError> {
+    Ok(is_oversized(tx, queue, lengths)
+        && (tx.queue(queue)?.settings.on_full() == OnFull::DropOldest
+            || sizes(tx, queue)?.iter().all(|size| size.messages == 0)))
+}
+
+/// [`check_room`] for rows that were read: why messages would be refused. The first subscription that lags
+/// too far is named, of those that `names` tells.
 pub(crate) fn refusal_of(
     queue: &Queue,
     subs: &[(SubId, Sub)],

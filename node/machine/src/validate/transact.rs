@@ -49,7 +49,7 @@ pub(crate) fn transact(command: &Transact) -> Result<(), Refusal> {
         Name::queue("routes", queue)?;
     }
     at_most("routes", command.exchange_routes.len() as u64, PARTITION_FAN_OUT_MAX, "queues")?;
-    for ExchangeRoute { queue, numbers } in &command.exchange_routes {
+    for ExchangeRoute { queue, numbers, .. } in &command.exchange_routes {
         Name::queue("routes", queue)?;
         if !numbers.is_sorted_by(|one, next| one < next) {
             return invalid("routes", "the indexes of their messages must ascend");

@@ -66,6 +66,12 @@ impl Served {
         }
     }
 
+    /// Whether these messages wait in an outbox whose last relay was not taken.
+    fn is_blocked(&self, span: Span) -> Result<bool, CommandError> {
+        let Some(outbox) = read::in_transit(&self.shard.state().read(), span)? else { return Ok(false) };
+        Ok(self.relays.blocked.lock().range((outbox.clone(), 0)..=(outbox, u32::MAX)).next().is_some())
+    }
+
     /// The messages in all outboxes, and for how long the oldest blocked one has made no progress.
     pub(super) fn transit_totals(&self) -> Result<(u64, Duration), ReadError> {
         let all = read::outboxes(&self.shard.state().read(), None)?;

@@ -1,5 +1,7 @@
 //! Proposes what another partition relays to one in a shard that this node leads.
 
+use std::time::Duration;
+
 use quorate_machine::command::{Cargo, Measured, Op, Relay};
 use quorate_machine::reply::Reply;
 use quorate_raft::directory::RelayResponse;
@@ -46,7 +48,8 @@ impl Service {
         };
         // The source confirms what it has trimmed, so that has to have reached its last partition.
         if let Some(span) = onward {
-            served.arrived(span, CALL_WAIT).await?;
+            // Waiting for a blocked outbox would keep the source's other relays from their turns.
+            served.arrived(span, if served.is_blocked(span)? { Duration::ZERO } else { CALL_WAIT }).await?;
         }
         let blocked = blocked.map(|refusal| refusal.to_string()).unwrap_or_default();
         Ok(RelayResponse { next, blocked, ..RelayResponse::default() })

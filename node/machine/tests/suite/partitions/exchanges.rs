@@ -1,14 +1,15 @@
 //! Tests transactions that publish through exchanges from a partition that has none.
 
-use quorate_machine::command::{Tick, Tolerance, Transact};
-use quorate_machine::limits::{PARTITION_FAN_OUT_MAX, SHARED_BYTES_MIN};
+use quorate_machine::command::{CreateQueue, OnFull, QueueSettings, Tick, Tolerance, Transact};
+use quorate_machine::limits::{ENTRY_PARCELS_MAX, PARTITION_FAN_OUT_MAX, SHARED_BYTES_MIN};
 use quorate_machine::message::{Header, Message};
 use quorate_machine::read::{self, ReadError};
 use quorate_machine::reply::{Refusal, Reply};
 use quorate_machine::tables::Table;
 use quorate_terms::routing::{EXCHANGE_HEADER, EXCHANGES};
 
-use super::{Cluster, assigned, batch, bound, partitioned, plain, transact};
+use super::{Cluster, add_partition, assigned, batch, bound, partitioned, plain, transact};
+use crate::common::World;
 use crate::exchanges::bind;
 use crate::outbox::{delete, set_limit, target};
 
@@ -79,7 +80,7 @@ fn message_routed_to_a_queue_without_priorities_loses_its_priority() {
 
 #[test]
 fn widest_fan_out_fits_in_an_entry_and_a_wider_one_is_refused() {
-    let (cluster, message) = (&mut Cluster::new(), [direct("all", "a")]);
+    let (cluster, message) = (&mut Cluster::new(), [direct("all", &"a".repeat(1 << 20))]);
     cluster.0.iter_mut().for_each(|world| world.unchecked = true);
     let add = |cluster: &mut Cluster, nth| {
         cluster.ok(0, plain(&format!("q{nth}")));
@@ -122,4 +123,63 @@ fn large_body_fanned_out_across_partitions_arrives_intact_in_every_queue() {
             "partition {at}"
         );
     }
+}
+
+#[test]
+fn routed_copy_does_not_enter_a_later_queue_of_the_same_name() {
+    let cluster = &mut with_two_queues();
+    cluster.ok(1, cluster.routed(1, &[&[direct("both", "a")]]));
+    cluster.ok(0, delete("small"));
+    cluster.define(plain("small"));
+    assert_eq!(
+        (["small", "large"].map(|it| cluster.bodies(0, it)), cluster.in_transit()),
+        (["".into(), "a".into()], 0)
+    );
+}
+
+#[test]
+fn relayed_message_larger_than_the_byte_limit_does_not_block_its_outbox() {
+    let large = "x".repeat(200);
+    for (on_full, partitions) in [(OnFull::Reject, 0), (OnFull::DropOldest, 0), (OnFull::Reject, 2)] {
+        let queue = QueueSettings { max_bytes: 150, on_full: on_full.into(), ..QueueSettings::default() };
+        let create = CreateQueue { queue, ..plain("small") };
+        let create = if partitions == 0 { create.into() } else { partitioned(create, partitions) };
+        let cluster = &mut Cluster::with([create, bind("amq.direct", "small", "small")]);
+        let (home, message) = (partitions / 2, Message { partition: Some(1), ..direct("small", &large) });
+        cluster.ok(3, cluster.routed(3, &[&[message.clone(), message]]));
+        cluster.drain();
+        // A queue that rejects takes one at a time, so that its limit still pushes back.
+        let stored = if on_full == OnFull::Reject { 1 } else { 2 };
+        assert_eq!(cluster.bodies(home, "small"), large.repeat(stored), "{on_full:?}");
+        assert_eq!(cluster.in_transit() > 0, stored == 1);
+    }
+}
+
+#[test]
+fn reply_to_a_wide_fan_out_names_the_copies_in_transit() {
+    let cluster = &mut Cluster::with([partitioned(plain("zz"), 2), bind("amq.direct", "zz", "all")]);
+    cluster.world(0).unchecked = true;
+    for nth in 0..600 {
+        cluster.ok(0, plain(&format!("q{nth}")));
+        cluster.ok(0, bind("amq.direct", &format!("q{nth}"), "all"));
+    }
+    let reply =
+        cluster.ok(0, transact("", EXCHANGES, &[Message { partition: Some(1), ..direct("all", "a") }]));
+    assert!(
+        matches!(&reply, Reply::Transacted(done) if done.fan_out != 0 && done.transit.is_some()),
+        "{reply:?}"
+    );
+}
+
+#[test]
+fn transaction_with_more_relays_than_an_entry_holds_is_refused_for_good() {
+    let (mut world, count) = (World::new(), 64);
+    world.unchecked = true;
+    let names = Vec::from_iter((0..ENTRY_PARCELS_MAX / 63 + 2).map(|nth| format!("q{nth}")));
+    let queues =
+        names.iter().flat_map(|name| [partitioned(plain(name), count), bind("amq.direct", name, "all")]);
+    (1..count).map(add_partition).chain(queues).for_each(|op| drop(world.one(op).expect("it is accepted")));
+    let messages = Vec::from_iter((0..count).map(|to| Message { partition: Some(to), ..direct("all", "a") }));
+    let reply = world.one(transact("", EXCHANGES, &messages).into());
+    assert!(matches!(reply, Err(Refusal::LimitReached { limit: ENTRY_PARCELS_MAX, .. })), "{reply:?}");
 }

@@ -237,7 +237,7 @@ pub fn everything_new() -> Vec<Op> {
         relay((1, 0), Cargo::Unplaced, "jobs", passed),
         transact(&bound(1), "jobs", &assigned(0, "d")).into(),
         Transact {
-            exchange_routes: vec![ExchangeRoute { queue: "jobs".into(), numbers: vec![0] }],
+            exchange_routes: vec![ExchangeRoute { queue: "jobs".into(), numbers: vec![0], id: 1 }],
             ..transact(&bound(1), EXCHANGES, &assigned(0, "e"))
         }
         .into(),

@@ -222,7 +222,8 @@ impl Model {
             queues.entry(message.subject.clone()).or_default().push(Content::Routed(message.clone()));
         }
         for (queue, copies) in queues {
-            self.send(Way { source, target: 0, cargo: Cargo::Unplaced, queue }, 0, copies);
+            let life = self.queues[&(0, queue.clone())].life;
+            self.send(Way { source, target: 0, cargo: Cargo::Unplaced, queue }, life, copies);
         }
         Ok(())
     }
@@ -283,6 +284,7 @@ impl Model {
                 Content::Definition(name, defined, settings) => {
                     self.adopt(at, name, (*life, *defined), *settings)
                 }
+                Content::Routed(_) if self.queues[&(at, way.queue.clone())].life != *life => {}
                 Content::Message(message) | Content::Routed(message) => batch.push(message.clone()),
             }
         }
