@@ -6,12 +6,20 @@ use quorate_client::{Client, QueueSettings};
 use quorate_testing::TestCluster;
 
 async fn publish(client: &Client, value: u32) {
-    client.queues().create("orders", QueueSettings::default()).await.unwrap();
-    client.queue::<u32>("orders").producer().open().await.unwrap().publish(value).await.unwrap();
+    client.queues().create("orders", QueueSettings::default()).await.expect("the cluster works");
+    client
+        .queue::<u32>("orders")
+        .producer()
+        .open()
+        .await
+        .expect("the cluster works")
+        .publish(value)
+        .await
+        .expect("the cluster works");
 }
 
 async fn length(client: &Client) -> u64 {
-    client.queues().stat("orders", "default").await.unwrap().length
+    client.queues().stat("orders", "default").await.expect("the cluster works").length
 }
 
 #[tokio::test]
