@@ -74,6 +74,7 @@ impl Naive {
             is_stopped: false,
             is_purged: false,
             copy: None,
+            first_version_copy: None,
             dead_letter: None,
         };
         self.postpone(of_namespace.routed_to(name, messages), Blocked::Unspecified);

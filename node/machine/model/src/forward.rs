@@ -122,9 +122,10 @@ impl Naive {
                     let message = &queue.messages[(position - 1 - queue.before) as usize];
                     let to = sub.forward.to(on);
                     let dead_letter = queue.declared.options.dead_letter.clone().filter(|_| to.is_empty());
+                    let first_version_copy = copy(message, said.clone(), (&sub.names.0, to), true);
                     let (copy, owners, subscription) = match dead_letter {
                         None => (
-                            copy(message, said, (&sub.names.0, to), self.is_first_version),
+                            copy(message, said, (&sub.names.0, to), false),
                             vec![sub.owner],
                             sub.names.1.clone(),
                         ),
@@ -149,6 +150,7 @@ impl Naive {
                         is_stopped: false,
                         is_purged: false,
                         copy,
+                        first_version_copy,
                         dead_letter,
                     });
                 }
@@ -224,7 +226,8 @@ impl Naive {
         else {
             return Sent::Blocked(Blocked::NoQueue);
         };
-        let Some(mut copy) = one.copy.clone() else { return Sent::Dropped("it came from there") };
+        let copy = if self.is_first_version { &one.first_version_copy } else { &one.copy };
+        let Some(mut copy) = copy.clone() else { return Sent::Dropped("it came from there") };
         if !queue.settings.priorities {
             copy.priority = 0;
         }

@@ -46,6 +46,8 @@ pub struct Unsent {
     pub(crate) is_purged: bool,
     /// What it gets, unless the message came from there.
     pub(crate) copy: Option<message::Message>,
+    /// What it gets instead from an entry of format version 1.
+    pub(crate) first_version_copy: Option<message::Message>,
     /// It goes to this exchange instead, and `copy` is the message with its history.
     pub(crate) dead_letter: Option<quorate_machine::command::DeadLetter>,
 }

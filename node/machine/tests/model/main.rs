@@ -449,3 +449,25 @@ fn generated_command_sequences_cover_every_listed_edge_case() {
         "the model draws none of these, so it holds nothing against them: {missing:?}"
     );
 }
+
+#[test]
+fn copy_that_waits_through_an_upgrade_gets_the_headers_of_the_new_version() {
+    use quorate_machine::command::{CreateQueue, Forward, OnFull, Publish, QueueSettings};
+    use quorate_machine::message::{Header, Message};
+
+    let queue =
+        QueueSettings { max_length: 1, on_full: OnFull::DropOldest.into(), ..QueueSettings::default() };
+    let (plain, forward) = (CreateQueue::default, Forward { dropped: "dead".into(), ..Forward::default() });
+    let headers = vec![Header { name: "forwarded-through".into(), value: "elsewhere".into() }];
+    let (lengths, messages) =
+        Publish::pack(&vec![prost::Message::encode_to_vec(&Message { headers, ..Message::default() }); 8]);
+    let ops: [Op; 5] = [
+        CreateQueue { name: "dead".into(), ..plain() }.into(),
+        CreateQueue { name: "work".into(), queue, forward, ..plain() }.into(),
+        Publish { queue: "work".into(), lengths, messages, ..Publish::default() }.into(),
+        Tick {}.into(),
+        Tick {}.into(),
+    ];
+    let entries = ops.map(|op| Entry { advance_ms: 0, rebuild: false, ops: vec![Input::Fixed(op.into())] });
+    run(entries.into(), Some(Machine::with(1, (1, 3))), &mut Tally::new()).expect("they agree");
+}
