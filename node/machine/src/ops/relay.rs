@@ -29,8 +29,11 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
                 let next = command.parcels.last().map_or(0, Parcel::end);
                 return Ok(Reply::Relayed { next, blocked: None, onward: None });
             }
-            // The deletion of their queue would have removed an exchange's copies as well.
-            Err(Stop::Refused(refusal)) if command.parcels.first().is_some_and(|first| first.is_routed) => {
+            // The deletion of their queue would have removed an exchange's copies as well. A missing
+            // namespace proves nothing: a node with an old catalogue sends them to the wrong shard.
+            Err(Stop::Refused(refusal @ Refusal::UnknownQueue(_)))
+                if command.parcels.first().is_some_and(|first| first.is_routed) =>
+            {
                 let routed = command.parcels.iter().take_while(|parcel| parcel.is_routed).count();
                 let blocked = (routed < command.parcels.len()).then(|| Box::new(refusal));
                 return Ok(Reply::Relayed { next: command.parcels[routed - 1].end(), blocked, onward: None });

@@ -1,6 +1,6 @@
 //! Tests transactions that publish through exchanges from a partition that has none.
 
-use quorate_machine::command::{CreateQueue, OnFull, QueueSettings, Tick, Tolerance, Transact};
+use quorate_machine::command::{Cargo, CreateQueue, OnFull, QueueSettings, Relay, Tick, Tolerance, Transact};
 use quorate_machine::limits::{ENTRY_PARCELS_MAX, PARTITION_FAN_OUT_MAX, SHARED_BYTES_MIN};
 use quorate_machine::message::{Header, Message};
 use quorate_machine::read::{self, ReadError};
@@ -182,4 +182,12 @@ fn transaction_with_more_relays_than_an_entry_holds_is_refused_for_good() {
     let messages = Vec::from_iter((0..count).map(|to| Message { partition: Some(to), ..direct("all", "a") }));
     let reply = world.one(transact("", EXCHANGES, &messages).into());
     assert!(matches!(reply, Err(Refusal::LimitReached { limit: ENTRY_PARCELS_MAX, .. })), "{reply:?}");
+}
+
+#[test]
+fn routed_copy_that_is_sent_to_the_wrong_shard_is_refused_and_not_discarded() {
+    let cluster = &mut with_two_queues();
+    cluster.ok(1, cluster.routed(1, &[&[direct("large", "a")]]));
+    let relay = Relay { namespace: "elsewhere@0".into(), ..cluster.relay_of((1, 0), Cargo::Unplaced) };
+    assert!(matches!(cluster.deliver(0, &relay), (0, Some(Refusal::UnknownNamespace(_)))));
 }
