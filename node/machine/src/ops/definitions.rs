@@ -85,11 +85,16 @@ pub(super) fn adopt<S: Store>(
         (own < Some(wanted.partitions), lookup::find_queue(&tx.rows, space, Name::queue("name", &name)?)?);
     // A restored partition can have an earlier queue or subscription of the same name. What never changes in
     // one shows that it has been deleted since.
-    if let Some(id) = found
-        && (!is_wanted || tx.queue(id)?.settings.retain.latest_per_key != wanted.queue.retain.latest_per_key)
-    {
-        run(tx, namespace, DeleteQueue { namespace: plain.into(), name: name.clone() })?;
-        found = None;
+    if let Some(id) = found {
+        let row = tx.queue(id)?;
+        let differs = row.settings.retain.latest_per_key != wanted.queue.retain.latest_per_key;
+        if !is_wanted || (differs && row.origin() < Some(wanted.origin)) {
+            run(tx, namespace, DeleteQueue { namespace: plain.into(), name: name.clone() })?;
+            found = None;
+        } else if differs {
+            // Partition 0 is the restored one, so nobody has deleted these messages.
+            wanted.queue.retain = row.settings.retain;
+        }
     }
     if !is_wanted {
         return Ok(());

@@ -209,6 +209,31 @@ fn restored_partition_adopts_the_immutable_settings_of_a_queue_recreated_since_t
 }
 
 #[test]
+fn restoring_partition_0_to_an_earlier_queue_keeps_the_messages_of_other_partitions() {
+    let create = |latest_per_key| {
+        let retain = Retain { latest_per_key, ..Retain::default() };
+        let settings = Settings { order: Order::Key.into(), ..Settings::default() };
+        let queue = QueueSettings { retain, ..QueueSettings::default() };
+        partitioned(CreateQueue { settings, queue, ..plain("jobs") }, 2)
+    };
+    for was_compacted in [false, true] {
+        let cluster = &mut Cluster::with([create(was_compacted)]);
+        let backup = cluster.store(0).clone();
+        cluster.define(delete("jobs"));
+        cluster.define(create(!was_compacted));
+        let message = Message { key: "k".into(), ..assigned(1, "a").remove(0) };
+        cluster.ok(1, publish(&bound(1), "jobs", &[message]));
+        cluster.world(0).store = backup;
+        cluster.ok(0, BeginEpoch { numbers_from: 1000 });
+        for _ in 0..2 {
+            cluster.define(raise("jobs", 2));
+            cluster.ok(1, Tick {});
+            assert_eq!((cluster.bodies(1, "jobs").as_str(), cluster.in_transit()), ("a", 0));
+        }
+    }
+}
+
+#[test]
 fn subscription_update_accepted_by_partition_0_also_applies_to_a_busy_partition() {
     let cluster = &mut with_jobs();
     cluster.ok(1, publish(&bound(1), "jobs", &assigned(1, "abc")));
