@@ -328,6 +328,8 @@ bugs! {
     BackupWithoutPause = "backup-without-pause", "P6";
     /// A consumer with less credit than partitions gives none to the last ones.
     PartitionStarved = "partition-starved", "P11";
+    /// A partition adopts the outdated definition of a partition 0 that has lost data.
+    StaleDefinitionAdopted = "stale-definition-adopted", "P1";
 }
 
 impl Bug {

@@ -83,6 +83,8 @@ pub(crate) enum Drill {
     Catalogue,
     /// The recovery of a data shard and of shard 0, and the restore of all shards.
     ShardLoss,
+    /// The recovery of shard 0 from a replica that missed a change of a partitioned queue.
+    LostDefinitions,
     /// Partitioned queues while links are cut and definitions change, then a backup and its restore.
     Partitions,
     /// Many days with backups, upgrades, lost disks and a restore.
@@ -107,7 +109,7 @@ pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Pa
     let shape = match drill {
         Drill::Shards => shards::chaos::shape(seed),
         Drill::Catalogue => shards::catalogue::SHAPE,
-        Drill::ShardLoss => shards::loss::SHAPE,
+        Drill::ShardLoss | Drill::LostDefinitions => shards::loss::SHAPE,
         Drill::Partitions => shards::partitions::SHAPE,
         _ => Shape::ONE_SHARD,
     };
@@ -135,6 +137,7 @@ pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Pa
         Drill::Shards => shards::chaos::run(stage),
         Drill::Catalogue => shards::catalogue::run(stage),
         Drill::ShardLoss => shards::loss::run(stage),
+        Drill::LostDefinitions => shards::lost_definitions::run(stage),
         Drill::Partitions => shards::partitions::run(stage),
         Drill::Year => year::run(stage, days).map(|months| table = months),
     }?;

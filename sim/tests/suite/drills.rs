@@ -5,7 +5,7 @@ use libtest_mimic::Trial;
 
 use crate::child::{sim, sim_ok, slow_test, test};
 
-pub const DRILLS: [(&str, &[&str]); 23] = [
+pub const DRILLS: [(&str, &[&str]); 24] = [
     ("neighbours", &["request-budget-shared"]),
     ("amqp", &["confirm-before-commit", "commit-in-parts", "dead-letter-stays"]),
     ("conservation", &["blocked-copy-dropped", "heir-ignored", "stopped-binding-skipped"]),
@@ -37,6 +37,7 @@ pub const DRILLS: [(&str, &[&str]); 23] = [
         ],
     ),
     ("shard-loss", &["lost-numbers-reused"]),
+    ("lost-definitions", &["stale-definition-adopted"]),
     ("restore", &["backup-of-flushed", "half-restore-starts", "lost-numbers-reused"]),
     ("backups", &["last-backup-ignored"]),
     ("recover", &["lost-numbers-reused"]),

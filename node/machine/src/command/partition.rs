@@ -128,7 +128,7 @@ pub struct TrimRelayed {
     pub numbers: Vec<u64>,
 }
 
-/// All settings of a partitioned queue after a change. A partition adopts them whatever it had before.
+/// All settings of a partitioned queue after a change. A partition adopts them, unless it has newer ones.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Definition {
     /// The queue.
@@ -149,6 +149,21 @@ pub struct Definition {
     /// Its id in partition 0, which tells it from earlier and later queues of its name.
     #[prost(uint64, tag = "6")]
     pub origin: u64,
+    /// The number of the last definition from before a data loss that the sender has.
+    #[prost(uint64, tag = "7")]
+    pub known: u64,
+    /// Partition 0 has lost the definitions between `known` and this number, if there were any.
+    #[prost(uint64, tag = "8")]
+    pub lost_below: u64,
+    /// The subscriptions that this change created, updated or deleted.
+    #[prost(string, repeated, tag = "9")]
+    pub changed_subs: Vec<String>,
+    /// This change updated `queue`.
+    #[prost(bool, tag = "10")]
+    pub changes_queue: bool,
+    /// If it is returned to partition 0: the number of the outdated definition that it answers.
+    #[prost(uint64, tag = "11")]
+    pub answers: u64,
 }
 
 /// A subscription in a [`Definition`].

@@ -9,13 +9,13 @@ use crate::command::{
     UpdateQueue, UpdateSub,
 };
 use crate::error::Stop;
-use crate::lookup;
 use crate::names::Name;
 use crate::reply::Refusal;
 use crate::store::{Store, StoreError};
 use crate::tables::row::{self, Forwarding, Partitioning};
 use crate::tables::{QueueId, key};
 use crate::tx::Tx;
+use crate::{lookup, routes};
 
 /// The definition of a queue, or that of a deleted one.
 pub(super) fn of<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, name: &str) -> Result<Definition, StoreError> {
@@ -49,9 +49,11 @@ pub(super) fn set_partitions<S: Store>(
 ) -> Result<(), Stop> {
     let (namespace, own) = partitions::split(namespace);
     let (namespace, own) = (namespace.into(), own.unwrap_or(0));
-    let partitioning = Partitioning { namespace, name: name.into(), count, own, turn: 0, origin, defined: 0 };
-    let before = tx.queue(id)?.partitioning.replace(partitioning);
+    let before = tx.queue(id)?.partitioning.take();
     tx.namespace(id.namespace)?.partitioned_queues += u64::from(before.is_none());
+    let (name_text, before) = (name.into(), before.unwrap_or_default());
+    tx.queue(id)?.partitioning =
+        Some(Partitioning { namespace, name: name_text, count, own, turn: 0, origin, ..before });
     let place = key::queue_name(id.namespace, Name::queue("name", name)?);
     Ok(tx.rows.put(&place, row::of_queue_name(id.queue, count))?)
 }
@@ -123,8 +125,8 @@ pub(super) fn adopt<S: Store>(
         adopt_sub(tx, (namespace, &name), sub, exists)?;
     }
     // Last, because a change of retention deletes what no subscription needs.
-    let (plain, queue) = (plain.into(), wanted.queue);
-    run(tx, namespace, UpdateQueue { namespace: plain, name, queue, ..UpdateQueue::default() })
+    let (plain, queue, routes) = (plain.into(), wanted.queue, routes::of(&tx.rows, id)?);
+    run(tx, namespace, UpdateQueue { namespace: plain, name, queue, routes, revision: 0 })
 }
 
 fn adopt_sub<S: Store>(

@@ -25,6 +25,7 @@ mod forward_rule;
 mod garbage;
 mod give_node_ids;
 mod lifetime;
+mod lost_definitions;
 mod open_producer;
 mod partition_queue;
 mod producer_session;

@@ -9,10 +9,11 @@ use crate::command::{Cargo, Definition, Op, Order, Parcel, PartitionQueue, Queue
 use crate::error::{Done, Stop};
 use crate::exchanges::options;
 use crate::lookup;
+use crate::names::Name;
 use crate::reply::{Refusal, Reply};
 use crate::store::Store;
-use crate::tables::row::{StoredParcel, Transit};
-use crate::tables::{QueueId, SubId};
+use crate::tables::row::{self, Ids, StoredParcel, Transit};
+use crate::tables::{QueueId, SubId, key};
 use crate::transit;
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
@@ -50,7 +51,7 @@ pub(crate) fn partition_queue<S: Store>(tx: &mut Tx<'_, S>, command: &PartitionQ
         if lacks_partitions {
             return Err(Refusal::TooFewPartitions(partitions).into());
         }
-        send(tx, (id.namespace, &create.namespace), &definition, targets_end)?;
+        send(tx, (id.namespace, &create.namespace), definition, targets_end)?;
         Ok(reply)
     })
 }
@@ -100,7 +101,14 @@ pub(super) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
         if after != before {
             let is_new = |name: &String| before.subs.iter().all(|old| old.name != *name);
             after.subs.iter_mut().filter(|sub| is_new(&sub.name)).for_each(|sub| sub.start = start);
-            send(tx, (id.namespace, &namespace), &after, partitions)?;
+            after.changes_queue = after.queue != before.queue;
+            let differing = |one: &Definition, other: &Definition| {
+                Vec::from_iter(
+                    one.subs.iter().filter(|sub| !other.subs.contains(sub)).map(|sub| sub.name.clone()),
+                )
+            };
+            after.changed_subs = [differing(&before, &after), differing(&after, &before)].concat();
+            send(tx, (id.namespace, &namespace), after, partitions)?;
         }
         Ok(reply)
     })
@@ -159,14 +167,35 @@ fn unsupported(field: &'static str, what: &str) -> Refusal {
     Refusal::Invalid { field, problem: format!("a partitioned queue does not support {what}").into() }
 }
 
-fn send<S: Store>(
+/// Sends a definition from partition 0 to the others.
+pub(super) fn send<S: Store>(
     tx: &mut Tx<'_, S>,
     (id, namespace): (u32, &str),
-    definition: &Definition,
+    mut definition: Definition,
     targets_end: u32,
 ) -> Result<(), Stop> {
+    if let Some(queue) = lookup::find_queue(&tx.rows, id, Name::queue("name", &definition.name)?)? {
+        let Ids { numbers_from, .. } = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
+        if let Some(row) = &mut tx.queue(queue)?.partitioning {
+            if row.defined <= numbers_from {
+                row.known = row.defined;
+            }
+            (definition.known, definition.lost_below) = (row.known, numbers_from);
+        }
+    }
+    let number = send_to(tx, (id, namespace, 0), &definition, targets_end)?;
+    definitions::set_defined(tx, id, &definition.name, number)
+}
+
+/// Puts a definition in the outbox of the partition `source`, and returns its number.
+pub(super) fn send_to<S: Store>(
+    tx: &mut Tx<'_, S>,
+    (id, namespace, source): (u32, &str, u32),
+    definition: &Definition,
+    targets_end: u32,
+) -> Result<u64, Stop> {
     let namespace = if namespace.is_empty() { "default" } else { namespace }.into();
-    let to = Transit { namespace, cargo: Cargo::Definitions.into(), ..Transit::default() };
+    let to = Transit { namespace, source, cargo: Cargo::Definitions.into(), ..Transit::default() };
     transit::check_room(tx, id, &to)?;
     let encoded = definition.encode_to_vec();
     let parcel =
@@ -174,6 +203,5 @@ fn send<S: Store>(
     let stored =
         StoredParcel { parcel, targets_end, queue: definition.name.clone(), ..StoredParcel::default() };
     transit::push(tx, id, to, stored)?;
-    let number = tx.sent.span.map_or(0, |span| span.last);
-    definitions::set_defined(tx, id, &definition.name, number)
+    Ok(tx.sent.span.map_or(0, |span| span.last))
 }

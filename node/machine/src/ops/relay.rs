@@ -8,7 +8,7 @@ use quorate_simpoint::{Bug, planted};
 
 use super::append::{self, Messages};
 use super::copies::Copies;
-use super::definitions;
+use super::lost_definitions;
 use crate::command::{Cargo, Definition, Parcel, PublishTo, Relay, Transact};
 use crate::error::{Done, Stop};
 use crate::exchanges::options::Adapter;
@@ -69,7 +69,9 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
         break;
     }
     let is_repeat = command.parcels.first().is_some_and(|first| first.number < before.next);
-    let onward = Span::join(before.onward.filter(|_| is_repeat), tx.sent.span);
+    // An answer to a definition leads to the next one, which would wait behind this relay.
+    let sent = tx.sent.span.filter(|_| command.cargo() != Cargo::Definitions);
+    let onward = Span::join(before.onward.filter(|_| is_repeat), sent);
     if next > before.next {
         tx.put_message(&place, &Relayed { next, onward })?;
     }
@@ -119,9 +121,8 @@ fn store<S: Store>(
         let invalid =
             |e: prost::DecodeError| Refusal::Invalid { field: "parcels", problem: e.to_string().into() };
         let definition = Definition::decode(messages.bytes.clone()).map_err(invalid)?;
-        let name = definition.name.clone();
-        tx.whole(|tx| definitions::adopt(tx, &command.namespace, definition))?;
-        return definitions::set_defined(tx, queue.namespace, &name, parcel.number);
+        let partition = (queue.namespace, command.namespace.as_str());
+        return tx.whole(|tx| lost_definitions::take(tx, partition, parcel.number, definition));
     }
     if queue == QueueId::shared(queue.namespace) {
         let Messages { lengths, bytes, attributes, .. } = messages;

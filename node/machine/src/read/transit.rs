@@ -75,8 +75,10 @@ pub fn waiting(store: &impl Read, outbox: &[u8]) -> Result<Vec<Waiting>, StoreEr
         && let Some((order, _)) = store.first(&from, &all.end())?
     {
         let StoredParcel { parcel, targets_end, queue, .. } = stored(store, key::last_u64(&order)?)?;
-        let targets =
-            if is_defining { 1..targets_end } else { row.target..row.target + u32::from(!is_deleted) };
+        let targets = match is_defining {
+            true => u32::from(row.source == 0)..targets_end,
+            false => row.target..row.target + u32::from(!is_deleted),
+        };
         found.push(Waiting { numbers: parcel.number..parcel.end(), targets, queue });
         from = Key::read(&order)?.next();
     }

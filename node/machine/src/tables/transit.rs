@@ -27,6 +27,9 @@ pub(crate) struct Partitioning {
     /// The number of the last definition that this partition has.
     #[prost(uint64, tag = "7")]
     pub defined: u64,
+    /// In partition 0: see [`crate::command::Definition::known`].
+    #[prost(uint64, tag = "8")]
+    pub known: u64,
 }
 
 /// An outbox to another partition. See [`super::Table::Transit`].
@@ -65,7 +68,8 @@ pub(crate) struct StoredParcel {
     /// Its key in [`super::Table::Transit`].
     #[prost(bytes = "bytes", tag = "3")]
     pub outbox: Bytes,
-    /// Of a definition: it goes to the partitions from 1 up to this one, exclusive.
+    /// Of a definition: it goes to the partitions from 1 up to this one, exclusive. One that is returned
+    /// goes to partition 0.
     #[prost(uint32, tag = "4")]
     pub targets_end: u32,
     /// Of a definition: its queue.

@@ -25,7 +25,9 @@ pub(crate) fn relay(command: &Relay) -> Result<(), Refusal> {
     let is_fit = match (command.cargo(), split(&command.namespace).1) {
         (Cargo::Placed, Some(_)) => !["", EXCHANGES].contains(&command.queue.as_str()),
         (Cargo::Unplaced, Some(0)) => true,
-        (Cargo::Definitions, Some(1..)) => command.queue.is_empty(),
+        (Cargo::Definitions, Some(target)) => {
+            command.queue.is_empty() && (target == 0) != (command.source == 0)
+        }
         _ => false,
     };
     if !is_fit {

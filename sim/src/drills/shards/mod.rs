@@ -1,13 +1,14 @@
 //! Scripted scenarios (drills) for clusters with several shards, each a Raft group. An order-processing
 //! application runs in each namespace, while `invariants` checks all replicas.
 //!
-//! `chaos` injects random faults and moves replicas, `catalogue` tests stale cluster metadata, `loss` tests
-//! backup, restore and recovery, and `partitions` tests partitioned queues.
+//! `chaos` injects random faults and moves replicas, `catalogue` tests stale cluster metadata, `loss` and
+//! `lost_definitions` test backup, restore and recovery, and `partitions` tests partitioned queues.
 
 pub(super) mod catalogue;
 pub(super) mod chaos;
 mod invariants;
 pub(super) mod loss;
+pub(super) mod lost_definitions;
 pub(super) mod partitions;
 
 use std::rc::Rc;

@@ -5,6 +5,7 @@ pub mod largest;
 mod model;
 mod random;
 mod relays;
+mod restored;
 mod rules;
 
 use bytes::Bytes;

@@ -1,0 +1,216 @@
+//! Restores partition 0 alone, and checks that the others lose nothing and give it their definitions.
+
+use std::collections::BTreeMap;
+
+use proptest::prelude::*;
+use proptest::{collection, sample};
+use quorate_machine::MemoryStore;
+use quorate_machine::command::{
+    BeginEpoch, CreateQueue, CreateSub, DeleteSub, Op, Order, Pause, QueueSettings, Retain, Settings, Start,
+    StartKind, Tick, UpdateQueue,
+};
+use quorate_machine::message::Message;
+use quorate_machine::read;
+
+use super::{Cluster, assigned, bound, partitioned, plain, publish, raise};
+use crate::outbox::{delete, set_limit};
+
+/// These are not in the shard of partition 0.
+const HEALTHY: [u32; 2] = [1, 3];
+
+impl Cluster {
+    /// Partition 2 shares the shard, so it goes back too.
+    fn restore_first(&mut self, backup: MemoryStore, numbers_from: u64) {
+        self.world(0).store = backup;
+        self.ok(0, BeginEpoch { numbers_from });
+    }
+
+    /// The backlog of each subscription, and whether it is paused.
+    fn backlogs(&self, at: u32) -> BTreeMap<String, (u64, bool)> {
+        let all = read::subs(self.store(at), &bound(at), "jobs").expect("it exists");
+        all.into_iter().map(|sub| (sub.name, (sub.stat.length, sub.paused))).collect()
+    }
+
+    fn settings(&self, at: u32) -> (u32, QueueSettings) {
+        let shown = read::queue(self.store(at), &bound(at), "jobs").expect("it exists");
+        (shown.partitions, shown.queue)
+    }
+
+    fn fill(&mut self, at: u32) {
+        self.ok(
+            at,
+            publish(&bound(at), "jobs", &[Message { key: "k".into(), ..assigned(at, "a").remove(0) }]),
+        );
+    }
+}
+
+fn subscribe(name: &str) -> Op {
+    let start = Start { kind: StartKind::Latest.into(), at: 0 };
+    CreateSub { queue: "jobs".into(), name: name.into(), start, ..CreateSub::default() }.into()
+}
+
+fn pause(name: &str, paused: bool) -> Op {
+    Pause { queue: "jobs".into(), name: name.into(), paused, ..Pause::default() }.into()
+}
+
+#[test]
+fn restored_partition_0_regains_newer_subscriptions_settings_and_partitions() {
+    let routes = vec!["jobs.>".to_owned()];
+    let retaining =
+        |count| QueueSettings { retain: Retain { count, ..Retain::default() }, ..Default::default() };
+    let create = CreateQueue { queue: retaining(1), routes: routes.clone(), ..plain("jobs") };
+    let cluster = &mut Cluster::with([partitioned(create, 2)]);
+    let backup = cluster.store(0).clone();
+    let (name, queue) = ("jobs".into(), retaining(100));
+    cluster.define(UpdateQueue { name, queue, routes: routes.clone(), ..UpdateQueue::default() });
+    cluster.define(raise("jobs", 4));
+    cluster.define(subscribe("audit"));
+    HEALTHY.repeat(3).into_iter().for_each(|at| cluster.fill(at));
+    let (settings, backlogs) = (cluster.settings(1), cluster.backlogs(1));
+
+    cluster.restore_first(backup, 1000);
+    cluster.define(raise("jobs", 2));
+    for at in HEALTHY {
+        cluster.ok(at, Tick {});
+        assert_eq!((cluster.backlogs(at), cluster.bodies(at, "jobs")), (backlogs.clone(), "aaa".into()));
+    }
+    for at in 0..4 {
+        assert_eq!(cluster.settings(at), settings);
+        assert!(cluster.backlogs(at).keys().eq(backlogs.keys()));
+    }
+    assert_eq!(read::routed_to(cluster.store(0), "", "jobs.a").ok(), Some(vec!["jobs".into()]));
+    cluster.define(publish("", "jobs", &assigned(3, "b")));
+    assert_eq!((cluster.bodies(3, "jobs").as_str(), cluster.in_transit()), ("aaab", 0));
+}
+
+#[test]
+fn creating_a_queue_that_partition_0_has_lost_keeps_the_other_partitions_whole() {
+    let keyed = Settings { order: Order::Key.into(), ..Settings::default() };
+    let (none, retain) = (QueueSettings::default(), Retain { latest_per_key: true, ..Retain::default() });
+    let all = [
+        (keyed, none),
+        (keyed, QueueSettings { retain, ..none }),
+        (Settings::default(), QueueSettings { priorities: true, ..none }),
+    ];
+    let create =
+        |(settings, queue), count| partitioned(CreateQueue { settings, queue, ..plain("jobs") }, count);
+    for (lost, new) in all.into_iter().flat_map(|lost| all.map(|new| (lost, new))) {
+        let cluster = &mut Cluster::new();
+        let backup = cluster.store(0).clone();
+        cluster.define(create(lost, 4));
+        cluster.define(subscribe("audit"));
+        HEALTHY.into_iter().for_each(|at| cluster.fill(at));
+        let backlogs = cluster.backlogs(1);
+        cluster.restore_first(backup, 1000);
+        // The queue gets a higher id than it had.
+        cluster.define(plain("other"));
+        cluster.define(create(new, 2));
+        for at in HEALTHY {
+            cluster.ok(at, Tick {});
+            assert_eq!(cluster.backlogs(at), backlogs, "{lost:?} to {new:?}");
+        }
+        assert!(cluster.backlogs(0).keys().eq(backlogs.keys()));
+        assert_eq!((cluster.settings(0).0, cluster.in_transit()), (4, 0));
+    }
+}
+
+#[test]
+fn deleting_a_queue_after_partition_0_is_restored_deletes_it_in_newer_partitions() {
+    let cluster = &mut Cluster::with([partitioned(plain("jobs"), 4)]);
+    let backup = cluster.store(0).clone();
+    cluster.define(subscribe("audit"));
+    cluster.restore_first(backup, 1000);
+    cluster.define(delete("jobs"));
+    assert!((0..4).all(|at| read::queue(cluster.store(at), &bound(at), "jobs").is_err()));
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Subscribe(&'static str),
+    Unsubscribe(&'static str),
+    Pause(&'static str, bool),
+    Limit(u64),
+}
+
+/// Each step, and whether everything is relayed before the next.
+fn steps() -> impl Strategy<Value = Vec<(Step, bool)>> {
+    let name = || sample::select(&["a", "b", "c"][..]);
+    let step = prop_oneof![
+        3 => name().prop_map(Step::Subscribe),
+        1 => name().prop_map(Step::Unsubscribe),
+        1 => (name(), any::<bool>()).prop_map(|(name, paused)| Step::Pause(name, paused)),
+        1 => (100..103u64).prop_map(Step::Limit),
+    ];
+    collection::vec((step, any::<bool>()), 0..5)
+}
+
+/// The reference: what the healthy partitions must have, whatever partition 0 has forgotten.
+#[derive(Default)]
+struct Expected {
+    /// The least backlog of each subscription, and whether it is paused.
+    subs: BTreeMap<&'static str, (u64, bool)>,
+    limit: u64,
+}
+
+impl Expected {
+    fn run(&mut self, cluster: &mut Cluster, step: Step) {
+        let before = (cluster.backlogs(0), cluster.settings(0));
+        let op = match step {
+            Step::Subscribe(name) => subscribe(name),
+            Step::Unsubscribe(name) => {
+                DeleteSub { queue: "jobs".into(), name: name.into(), ..DeleteSub::default() }.into()
+            }
+            Step::Pause(name, paused) => pause(name, paused),
+            Step::Limit(limit) => set_limit("jobs", limit).into(),
+        };
+        if cluster.run(0, op).is_err() || before == (cluster.backlogs(0), cluster.settings(0)) {
+            return;
+        }
+        match step {
+            Step::Subscribe(name) => self.subs.entry(name).or_default().1 = false,
+            Step::Unsubscribe(name) => drop(self.subs.remove(name)),
+            Step::Pause(name, paused) => self.subs.entry(name).or_default().1 = paused,
+            Step::Limit(limit) => self.limit = limit,
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn changes_before_and_after_restores_of_partition_0_keep_every_backlog_and_converge(
+        saved in steps(),
+        rounds in collection::vec((steps(), steps()), 1..3),
+    ) {
+        let (cluster, mut expected) = (&mut Cluster::with([partitioned(plain("jobs"), 4)]), Expected::default());
+        saved.into_iter().for_each(|(step, _)| expected.run(cluster, step));
+        for (round, (lost, later)) in (1..).zip(rounds) {
+            cluster.drain();
+            let backup = cluster.store(0).clone();
+            lost.into_iter().for_each(|(step, _)| expected.run(cluster, step));
+            cluster.drain();
+            HEALTHY.into_iter().for_each(|at| cluster.fill(at));
+            expected.subs.values_mut().for_each(|(backlog, _)| *backlog += 1);
+            cluster.restore_first(backup, round * 1000);
+            for (step, drains) in later {
+                expected.run(cluster, step);
+                if drains {
+                    cluster.drain();
+                }
+            }
+            cluster.define(raise("jobs", 4));
+            for at in 0..4 {
+                let found = cluster.backlogs(at);
+                prop_assert!(found.keys().eq(cluster.backlogs(0).keys()));
+                prop_assert_eq!(cluster.settings(at).1.max_length, expected.limit);
+                for (name, (backlog, is_paused)) in &expected.subs {
+                    let least = if HEALTHY.contains(&at) { *backlog } else { 0 };
+                    let holds = found.get(*name).is_some_and(|it| it.0 >= least && it.1 == *is_paused);
+                    prop_assert!(holds, "{name} in partition {at}: {found:?}");
+                }
+            }
+            prop_assert_eq!(cluster.in_transit(), 0);
+        }
+    }
+}

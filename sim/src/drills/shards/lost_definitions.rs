@@ -1,0 +1,44 @@
+//! Recovers shard 0 from a replica that missed a new subscription of a partitioned queue. The other partition
+//! must keep the subscription's backlog, and partition 0 must get the subscription back.
+
+use quorate_client::{Error, Message, QueueSettings, Start, SubscriptionSettings};
+
+use super::catalogue::{gather, pause};
+use super::loss::recover_from;
+use super::{SLOW, audit, layout, secure, settle};
+use crate::disk::Loss;
+use crate::drills::harness::{Outcome, Stage};
+
+const QUEUE: &str = "events";
+const LATE: &str = "late";
+
+pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
+    stage.kept_down.clear();
+    secure(stage)?;
+    stage.ask("create the queue", async |client| {
+        let (sub, queue) = (SubscriptionSettings::default(), QueueSettings::default());
+        client.with_timeout(SLOW).queues().create_partitioned(QUEUE, 2, 0, sub, queue).await
+    })?;
+    settle(stage)?;
+    pause(stage, true)?;
+    let shard = layout(stage).shards.last().ok_or("the queue has no data shard")?.id;
+    gather(stage, shard)?;
+
+    let survivor = stage.any_node();
+    stage.kept_down.insert(survivor);
+    stage.world.crash(survivor, Loss::Nothing);
+    stage.ask("subscribe and publish", async |client| {
+        client.subscriptions(QUEUE).create(LATE, &SubscriptionSettings::default(), Start::Latest).await?;
+        let message = Message::new(1).partition(1);
+        client.partition(1).transaction().publish(&client.queue::<u32>(QUEUE), message).commit().await
+    })?;
+    recover_from(stage, &Vec::from_iter((0..3).filter(|node| *node != survivor)))?;
+
+    stage.ask("change the queue", async |client| client.subscriptions(QUEUE).pause("default").await)?;
+    stage.ask("the subscription is back", async |client| {
+        let stat = client.queues().stat(QUEUE, LATE).await?;
+        (stat.length > 0).then_some(()).ok_or(Error::Closed("its backlog is gone"))
+    })?;
+    pause(stage, false)?;
+    audit(stage)
+}
