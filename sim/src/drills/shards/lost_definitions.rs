@@ -7,7 +7,7 @@ use super::catalogue::{gather, pause};
 use super::loss::recover_from;
 use super::{SLOW, audit, layout, secure, settle};
 use crate::disk::Loss;
-use crate::drills::harness::{Outcome, Stage};
+use crate::drills::harness::{Outcome, Stage, ms};
 
 const QUEUE: &str = "events";
 const LATE: &str = "late";
@@ -24,6 +24,9 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     let shard = layout(stage).shards.last().ok_or("the queue has no data shard")?.id;
     gather(stage, shard)?;
 
+    // The survivor must not miss orders too.
+    stage.books.is_closed.set(true);
+    stage.wait(ms(3000))?;
     let survivor = stage.any_node();
     stage.kept_down.insert(survivor);
     stage.world.crash(survivor, Loss::Nothing);
