@@ -110,6 +110,14 @@ amqp:
   # Changes trigger a rolling restart
   policies: []
 
+kafka:
+  # -- Serve Kafka clients inside Kubernetes on port 9092. Changes trigger a rolling restart
+  enabled: false
+  # -- With `enabled`, also serve external Kafka clients on port 9094 of each pod's Service; needs `external.type`
+  external: false
+  # -- Kafka node port of pod 0 with `external.type=NodePort`, a multiple of 10; pod N adds N
+  nodePortBase: 30940
+
 ingress:
   # -- Host name of an Ingress for the HTTP API and the console; empty creates none
   host: ""
@@ -170,7 +178,7 @@ priorityClassName: ""
 networkPolicy:
   # -- Block other pods from the peer port (7401)
   enabled: false
-  # -- NetworkPolicy `from` rules for the client port (7400) and the AMQP port; empty allows all
+  # -- NetworkPolicy `from` rules for the client port (7400) and the AMQP and Kafka ports; empty allows all
   clients: []
   # -- The same for the HTTP port (7402): metrics, the HTTP API and the console
   metrics: []

@@ -14,6 +14,9 @@ amqp-addr = {{ printf "%s:%s" $.Values.listen . | quote }}
 {{- if include "quorate.amqpPolicy" . }}
 amqp-policy = "/etc/quorate/config/amqp-policy.json"
 {{- end }}
+{{- with include "quorate.kafkaAddresses" . }}
+kafka-addr = {{ quote . }}
+{{- end }}
 {{- if $tls }}
 tls-cert = "/etc/quorate/tls/tls.crt"
 tls-key = "/etc/quorate/tls/tls.key"

@@ -91,6 +91,10 @@ ports:
   - name: amqp
     containerPort: {{ . }}
   {{- end }}
+  {{- range include "quorate.kafkaListeners" . | fromYamlArray }}
+  - name: {{ .name }}
+    containerPort: {{ .port }}
+  {{- end }}
 # The log may be long, and a snapshot large: a node has ten minutes to start.
 startupProbe:
   {{- include "quorate.probe" (dict "root" . "path" "/startupz") | nindent 2 }}
@@ -188,6 +192,10 @@ timeoutSeconds: 3
 {{- end }}
 - name: QUORATE_ADVERTISE_CLIENT_ADDR
   value: {{ include "quorate.clientAddress" . | quote }}
+{{- if (.Values.kafka).enabled }}
+- name: QUORATE_ADVERTISE_KAFKA_ADDR
+  value: {{ include "quorate.kafkaAdvertised" . | quote }}
+{{- end }}
 - name: QUORATE_ENDPOINT
   value: {{ include "quorate.scheme" . }}://$(POD_NAME).{{ include "quorate.podDomain" . }}:7400
 {{- include "quorate.tlsVariables" (dict "root" . "dir" "/etc/quorate/tls") }}

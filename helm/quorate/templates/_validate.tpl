@@ -38,6 +38,7 @@
 {{- if and (eq .Values.external.type "NodePort") (gt $replicas 10) -}}
 {{- fail (printf "external.type=NodePort supports at most 10 pods, but replicaCount is %d: use external.type=LoadBalancer, or one address for all pods with service.type=NodePort" $replicas) -}}
 {{- end -}}
+{{- include "quorate.validateKafka" . -}}
 {{- if and (.Values.zones).podLabel (.Values.zones).byOrdinal -}}
 {{- fail "zones.podLabel and zones.byOrdinal are both set: set only one of them" -}}
 {{- end -}}

@@ -24,7 +24,7 @@ spec:
     - {{ $name }}.{{ $domain }}
     - "*.{{ include "quorate.podDomain" . }}"
     - localhost
-    {{- range .Values.tls.dnsNames }}
+    {{- range concat (default list .Values.tls.dnsNames) (include "quorate.kafkaExternalHosts" . | fromYamlArray) | uniq }}
     - {{ . | quote }}
     {{- end }}
   # Every pod that there may be: a new number of replicas needs no new certificate.

@@ -31,5 +31,13 @@ spec:
       {{- if eq $external.type "NodePort" }}
       nodePort: {{ add (int $external.nodePortBase) $index }}
       {{- end }}
+    {{- if include "quorate.hasExternalKafka" $ }}
+    - name: kafka-external
+      port: 9094
+      targetPort: kafka-external
+      {{- if eq $external.type "NodePort" }}
+      nodePort: {{ add (include "quorate.kafkaNodePortBase" $) $index }}
+      {{- end }}
+    {{- end }}
 {{- end }}
 {{- end }}

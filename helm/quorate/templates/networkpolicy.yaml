@@ -16,6 +16,9 @@ spec:
         {{- if include "quorate.amqpPort" . }}
         - port: amqp
         {{- end }}
+        {{- range include "quorate.kafkaListeners" . | fromYamlArray }}
+        - port: {{ .name }}
+        {{- end }}
       {{- with .Values.networkPolicy.clients }}
       from:
         # The nodes themselves, and the pods of hooks and tests.

@@ -31,6 +31,12 @@ spec:
       targetPort: amqp
       appProtocol: tcp
     {{- end }}
+    {{- range include "quorate.kafkaListeners" . | fromYamlArray }}
+    - name: {{ .name }}
+      port: {{ .port }}
+      targetPort: {{ .name }}
+      appProtocol: tcp
+    {{- end }}
 ---
 # The names of the pods. Nodes find each other before they are ready, and by names that stay when addresses change.
 apiVersion: v1
@@ -61,5 +67,11 @@ spec:
     - name: amqp
       port: {{ . }}
       targetPort: amqp
+      appProtocol: tcp
+    {{- end }}
+    {{- range include "quorate.kafkaListeners" . | fromYamlArray }}
+    - name: {{ .name }}
+      port: {{ .port }}
+      targetPort: {{ .name }}
       appProtocol: tcp
     {{- end }}

@@ -5,6 +5,7 @@ mod alerts;
 mod amqp;
 mod hooks;
 mod image;
+mod kafka;
 mod lookup;
 mod matrix;
 mod monitoring;

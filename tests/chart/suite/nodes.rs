@@ -191,7 +191,7 @@ fn chart_covers_every_server_setting() {
     let schema: Value = serde_json::from_str(&schema).expect("JSON");
     let free = schema["properties"]["config"]["properties"].as_object().expect("settings");
     /// The chart sets them itself, from other values.
-    const OWN: [&str; 21] = [
+    const OWN: [&str; 23] = [
         "name",
         "pod-uid",
         "data-dir",
@@ -200,6 +200,8 @@ fn chart_covers_every_server_setting() {
         "http-addr",
         "no-http-api",
         "amqp-addr",
+        "kafka-addr",
+        "advertise-kafka-addr",
         "advertise-client-addr",
         "advertise-peer-addr",
         "peer-fallback-host",
