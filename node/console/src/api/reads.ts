@@ -4,7 +4,7 @@ import { isSharded } from '../lib/shards';
 import { asApiError, send, sendForBytes, urlOf, type Call } from './client';
 import type { OpenApi } from './openapi';
 import { below, exchangePath, local, messagePath, queuePath, scoped } from './paths';
-import type { Cluster, Schemas, Source } from './types';
+import type { Cluster, KafkaOffset, Schemas, Source } from './types';
 
 /** Something to load. Queries with the same id load the same thing. */
 export interface Query<T> {
@@ -70,6 +70,8 @@ export const bindings = (exchange: string) => get<'Bindings'>(scoped(`${exchange
 export const explain = (source: Source) => get<'Explanation'>(below(source, 'explain'));
 export const schedules = (after?: string) => get<'Schedules'>(scoped('schedules', { after }));
 export const producers = (after?: string) => get<'Producers'>(scoped('producers', { after }));
+export const kafkaGroups = (group?: string) =>
+  query<{ offsets: KafkaOffset[]; more?: boolean }>(scoped('kafka-groups', { group }));
 export const entries = (params: Params) => get<'Entries'>(local('kv', { ...params, limit: PAGE_ROWS }));
 
 export const rates = (source: Source | undefined, span: string) =>

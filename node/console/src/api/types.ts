@@ -38,6 +38,16 @@ export type Status = Omit<Schemas['MessageStatus'], 'progress' | 'result'> & { p
 /** What a search found in one subscription. */
 export type Matches = Omit<Schemas['SubscriptionMatches'], 'status'> & { status?: Status };
 
+/** A Kafka group's committed offset. `end` and `lag` are null while the partition's shard is unavailable. */
+export interface KafkaOffset {
+  group: string;
+  topic: string;
+  partition: number;
+  offset: number;
+  end?: number | null;
+  lag?: number | null;
+}
+
 /** Names a subscription. */
 export interface Source {
   queue: string;

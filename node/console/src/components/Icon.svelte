@@ -6,6 +6,7 @@
     publish: 'M21 3 10 14M21 3l-7 18-4-7-7-4z',
     schedules: 'M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18M12 7v5l3 2',
     consumers: 'M12 3v11M8 10l4 4 4-4M4 15v5h16v-5',
+    'kafka-groups': 'M3 6h18M3 12h18M3 18h18M16 4v4M8 10v4M13 16v4',
     kv: 'M8 11a4.500 4.500 0 1 0 0 9 4.500 4.500 0 0 0 0-9M11 12l9-9M16 7l3 3',
     cluster: 'M9 3h6v6H9zM3 15h6v6H3zM15 15h6v6h-6zM12 9v3M6 15v-3h12v3',
     namespaces: 'M3 5h6l2 3h10v11H3z',

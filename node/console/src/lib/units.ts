@@ -23,3 +23,12 @@ function unit(units: Units) {
 export const duration = unit(DURATIONS);
 export const size = unit(SIZES);
 export const count = { pattern: '\\d+', parse: (text: string) => parseInt(text, 10) || 0, write: String };
+
+export const UNLIMITED = 'unlimited';
+
+/** A retention count. The API has the largest safe integer for a queue that keeps everything. */
+export const retained = {
+  pattern: `\\d+|${UNLIMITED}`,
+  parse: (text: string) => (text === UNLIMITED ? Number.MAX_SAFE_INTEGER : count.parse(text)),
+  write: (value: number) => (value === Number.MAX_SAFE_INTEGER ? UNLIMITED : String(value)),
+};

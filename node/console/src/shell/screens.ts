@@ -5,6 +5,7 @@ import Audit from '../screens/Audit.svelte';
 import Cluster from '../screens/cluster/Cluster.svelte';
 import Consumers from '../screens/consumers/Consumers.svelte';
 import Exchanges from '../screens/exchanges/Exchanges.svelte';
+import KafkaGroups from '../screens/kafka/KafkaGroups.svelte';
 import Kv from '../screens/kv/Kv.svelte';
 import Namespaces from '../screens/namespaces/Namespaces.svelte';
 import Overview from '../screens/overview/Overview.svelte';
@@ -21,6 +22,7 @@ export const SCREENS = [
   { id: 'publish', letter: 'p', view: Publish },
   { id: 'schedules', letter: 's', view: Schedules },
   { id: 'consumers', letter: 'n', view: Consumers },
+  { id: 'kafka-groups', letter: 'f', view: KafkaGroups },
   { id: 'kv', letter: 'v', view: Kv },
   { id: 'cluster', letter: 'c', view: Cluster },
   { id: 'namespaces', letter: 'm', view: Namespaces },

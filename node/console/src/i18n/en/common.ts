@@ -68,6 +68,7 @@ export const common = {
   'nav.consumers': 'Consumers',
   'nav.dark': 'Dark',
   'nav.exchanges': 'Exchanges',
+  'nav.kafka-groups': 'Kafka groups',
   'nav.kv': 'Key-value store',
   'nav.language': 'Language',
   'nav.light': 'Light',

@@ -37,6 +37,7 @@ export const queues = {
   'overview.why': 'See why',
   'queue.activity': 'Activity',
   'queue.delete': 'Delete queue',
+  'queue.deleteStored': 'This removes all its stored messages, and cannot be undone.',
   'queue.deleteText': 'Retained messages and subscriptions are deleted too.',
   'queue.loss': 'This removes {n#unfinished message/unfinished messages}, and cannot be undone.',
   'queue.lossSum': 'That is the sum over all subscriptions.',
@@ -46,6 +47,7 @@ export const queues = {
   'queue.views': 'Views of the subscription',
   'queues.create': 'Create queue',
   'queues.filter': 'Filter by name',
+  'queues.noSubs': 'no subscriptions',
   'queues.subs': '{n#subscription/subscriptions}',
   'queues.top': 'These are the top {n}. Filter, or sort by name, to see the others.',
   'setting.auto_ack': 'Acknowledge on delivery',
@@ -92,6 +94,7 @@ export const queues = {
   'settings.sizeHint': 'Such as 64KiB or 10GiB',
   'settings.queueNameHint': 'Up to 240 bytes, without a space at either end; not “.”, “..” or “$exchanges”',
   'settings.sub': 'Subscription {name}',
+  'settings.unlimited': 'unlimited',
   'settings.title': 'Settings',
   'stat.in': 'In/s',
   'stat.oldest': 'Oldest',
@@ -101,6 +104,8 @@ export const queues = {
   'sub.delete': 'Delete subscription',
   'sub.earliest': 'the oldest stored message',
   'sub.latest': 'the next message published',
+  'sub.none':
+    'This queue has no subscriptions, as is usual for a Kafka topic. Add one to browse its messages here, or to receive them without Kafka.',
   'sub.one': 'Subscription',
   'sub.pause': 'Pause',
   'sub.pause.text':

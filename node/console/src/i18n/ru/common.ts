@@ -70,6 +70,7 @@ export const common: typeof english = {
   'nav.consumers': 'Потребители',
   'nav.dark': 'Тёмная',
   'nav.exchanges': 'Обменники',
+  'nav.kafka-groups': 'Группы Kafka',
   'nav.kv': 'Хранилище KV',
   'nav.language': 'Язык',
   'nav.light': 'Светлая',

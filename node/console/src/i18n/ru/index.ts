@@ -1,8 +1,9 @@
 import { admin } from './admin';
 import { common } from './common';
 import { exchanges } from './exchanges';
+import { kafka } from './kafka';
 import { messages } from './messages';
 import { partitions } from './partitions';
 import { queues } from './queues';
 
-export const ru = { ...common, ...queues, ...exchanges, ...messages, ...partitions, ...admin };
+export const ru = { ...common, ...queues, ...exchanges, ...kafka, ...messages, ...partitions, ...admin };

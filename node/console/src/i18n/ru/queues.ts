@@ -40,6 +40,7 @@ export const queues: typeof english = {
   'overview.why': 'Узнать причину',
   'queue.activity': 'Активность',
   'queue.delete': 'Удалить очередь',
+  'queue.deleteStored': 'Все её сохранённые сообщения будут удалены. Это нельзя отменить.',
   'queue.deleteText': 'Сохранённые сообщения и подписки тоже будут удалены.',
   'queue.loss':
     'Будет безвозвратно удалено: {n#незавершённое сообщение/незавершённых сообщения/незавершённых сообщений}.',
@@ -50,6 +51,7 @@ export const queues: typeof english = {
   'queue.views': 'Разделы подписки',
   'queues.create': 'Создать очередь',
   'queues.filter': 'Фильтр по имени',
+  'queues.noSubs': 'нет подписок',
   'queues.subs': '{n#подписка/подписки/подписок}',
   'queues.top': 'Показаны первые {n}. Чтобы увидеть остальные, задайте фильтр или отсортируйте по имени.',
   'setting.auto_ack': 'Подтверждать при доставке',
@@ -96,6 +98,7 @@ export const queues: typeof english = {
   'settings.sizeHint': 'Например, 64KiB или 10GiB',
   'settings.queueNameHint': 'До 240 байт, без пробелов по краям; кроме «.», «..» и «$exchanges»',
   'settings.sub': 'Подписка {name}',
+  'settings.unlimited': 'без ограничений',
   'settings.title': 'Настройки',
   'stat.in': 'Вход/с',
   'stat.oldest': 'Старейшее',
@@ -105,6 +108,8 @@ export const queues: typeof english = {
   'sub.delete': 'Удалить подписку',
   'sub.earliest': 'с самого старого сообщения',
   'sub.latest': 'со следующего опубликованного',
+  'sub.none':
+    'У этой очереди нет подписок, как обычно у топика Kafka. Добавьте подписку, чтобы просматривать сообщения здесь или получать их без Kafka.',
   'sub.one': 'Подписка',
   'sub.pause': 'Приостановить',
   'sub.pause.text':

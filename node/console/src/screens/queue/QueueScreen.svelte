@@ -14,6 +14,7 @@
   import { link, route, setParams } from '../../state/route.svelte';
   import MessageDrawer from '../message/MessageDrawer.svelte';
   import CreateSubscription from '../settings/CreateSubscription.svelte';
+  import Settings from '../settings/Settings.svelte';
   import { askToSwitch } from './pause';
   import SubscriptionView from './SubscriptionView.svelte';
 
@@ -51,7 +52,7 @@
     {#if sub?.paused}<span class="badge warn">{t('trouble.paused')}</span>{/if}
   {/snippet}
   {#snippet actions()}
-    {#if partitions}<PartitionSelect count={partitions} hasAll />{/if}
+    {#if partitions && subs.length > 0}<PartitionSelect count={partitions} hasAll />{/if}
     {#if sub}
       {const action = $derived(sub.paused ? 'resume' : 'pause')}
       <button onclick={() => askToSwitch({ queue: name, sub: sub.name }, action)}>{t(`sub.${action}`)}</button>
@@ -61,16 +62,18 @@
   <Loaded from={found}>
     {#snippet children(queue)}
       <div class="row">
-        <Tabs
-          label={t('sub.all')}
-          current={sub?.name ?? ''}
-          tabs={subs.map((it) => ({
-            id: it.name,
-            label: it.name,
-            href: queueLink({ queue: name, sub: it.name, partition: route.partition }, view === 'key' ? '' : view),
-            count: it.stats.length,
-          }))}
-        />
+        {#if subs.length > 0}
+          <Tabs
+            label={t('sub.all')}
+            current={sub?.name ?? ''}
+            tabs={subs.map((it) => ({
+              id: it.name,
+              label: it.name,
+              href: queueLink({ queue: name, sub: it.name, partition: route.partition }, view === 'key' ? '' : view),
+              count: it.stats.length,
+            }))}
+          />
+        {/if}
         <button class="quiet small" onclick={() => (isAdding = true)}>
           <Icon name="plus" size={14} />{t('sub.add')}
         </button>
@@ -79,6 +82,9 @@
       <Unavailable partitions={sub?.unavailable_partitions} />
       {#if sub}
         {#key `${sub.name}@${route.partition}`}<SubscriptionView {queue} {sub} {view} />{/key}
+      {:else if subs.length === 0}
+        <p class="notice info">{t('sub.none')}</p>
+        <Settings {queue} />
       {:else}
         <p class="notice bad">{t('sub.unknown', { name: route.params.sub })}</p>
       {/if}

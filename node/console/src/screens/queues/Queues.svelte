@@ -63,6 +63,7 @@
           <td class="wrap">
             <a class="strong" href={queueLink({ queue: name })}>{visible(name)}</a>
             {#if subscriptions > 1}<span class="badge neutral">{t('queues.subs', { n: subscriptions })}</span>{/if}
+            {#if subscriptions === 0}<span class="badge neutral">{t('queues.noSubs')}</span>{/if}
             {#if partitions}<span class="badge neutral">{t('partition.count', { n: partitions })}</span>{/if}
             {#if unavailable_partitions}<span class="badge bad">{t('partition.incomplete')}</span>{/if}
             {#if paused > 0}<span class="badge warn">{t('trouble.paused')}</span>{/if}
@@ -77,7 +78,8 @@
           <Count value={stats.published_per_second} />
           <Count value={stats.acknowledged_per_second} />
           <Count value={stats.consumers} />
-          <td class="numeric muted">{bytes(stats.bytes)}</td>
+          <!-- Only subscriptions count bytes, so 0 would not mean that the queue is empty. -->
+          <td class="numeric muted">{subscriptions > 0 ? bytes(stats.bytes) : '–'}</td>
         {/snippet}
       </Table>
       {#if !sort}

@@ -8,12 +8,11 @@
   import { DELIVERY, LIMITS, STORAGE } from './fields';
   import SettingsCard from './SettingsCard.svelte';
 
-  let { queue, sub }: { queue: Queue; sub: Subscription } = $props();
+  let { queue, sub }: { queue: Queue; sub?: Subscription } = $props();
 
   const name = $derived(queue.name);
-  const source = $derived({ queue: name, sub: sub.name });
   // The API has 0 for an option that is not set.
-  const options = $derived(Object.fromEntries(Object.entries(sub.options).filter(([, value]) => value)));
+  const options = $derived(Object.fromEntries(Object.entries(sub?.options ?? {}).filter(([, value]) => value)));
 
   function loss(of: (sub: Subscription) => number): string {
     const n = queue.subscriptions.reduce((sum, it) => sum + of(it), 0);
@@ -34,7 +33,7 @@
   const remove = () =>
     ask({
       title: t('common.deleteTitle', { name }),
-      text: `${loss(({ stats }) => stats.length)} ${t('queue.deleteText')}`,
+      text: sub ? `${loss(({ stats }) => stats.length)} ${t('queue.deleteText')}` : t('queue.deleteStored'),
       verb: t('queue.delete'),
       command: deleteQueue(name),
       danger: true,
@@ -42,13 +41,13 @@
       ondone: () => go(link('queues')),
     });
 
-  function removeSub() {
+  function removeSub(sub: Subscription) {
     const rest = queueLink({ queue: name });
     ask({
       title: t('common.deleteTitle', { name: `${name} / ${sub.name}` }),
       text: t('queue.loss', { n: sub.stats.length }),
       verb: t('sub.delete'),
-      command: deleteSub(source),
+      command: deleteSub({ queue: name, sub: sub.name }),
       danger: true,
       typeName: sub.name,
       ondone: () => go(rest),
@@ -57,19 +56,23 @@
 </script>
 
 <div class="columns">
-  <SettingsCard
-    title={t('settings.sub', { name: sub.name })}
-    fields={DELIVERY}
-    current={sub}
-    commandFor={(...change) => putSub(source, ...change)}
-  />
-  <div class="stack">
+  {#if sub}
     <SettingsCard
-      title={t('limits.title')}
-      fields={LIMITS}
-      current={{ settings: options, revision: 0 }}
-      commandFor={(changed) => putSubOptions(source, changed)}
+      title={t('settings.sub', { name: sub.name })}
+      fields={DELIVERY}
+      current={sub}
+      commandFor={(...change) => putSub({ queue: name, sub: sub.name }, ...change)}
     />
+  {/if}
+  <div class="stack">
+    {#if sub}
+      <SettingsCard
+        title={t('limits.title')}
+        fields={LIMITS}
+        current={{ settings: options, revision: 0 }}
+        commandFor={(changed) => putSubOptions({ queue: name, sub: sub.name }, changed)}
+      />
+    {/if}
     <SettingsCard
       title={t('settings.queue', { name })}
       fields={STORAGE}
@@ -79,8 +82,10 @@
     <div class="card padded stack">
       <h2>{t('settings.danger')}</h2>
       <div class="row">
-        <button class="danger" onclick={purge}>{t('queue.purge')}</button>
-        {#if queue.subscriptions.length > 1}<button class="danger" onclick={removeSub}>{t('sub.delete')}</button>{/if}
+        {#if sub}<button class="danger" onclick={purge}>{t('queue.purge')}</button>{/if}
+        {#if sub && queue.subscriptions.length > 1}<button class="danger" onclick={() => removeSub(sub)}>
+            {t('sub.delete')}
+          </button>{/if}
         <button class="danger" onclick={remove}>{t('queue.delete')}</button>
       </div>
     </div>

@@ -3,6 +3,7 @@
   import ActionDialog from '../../components/ActionDialog.svelte';
   import { t, word } from '../../i18n';
   import type { Options } from '../../lib/shell';
+  import { UNLIMITED } from '../../lib/units';
   import { visible } from '../../lib/visible';
   import { applies, applyDraft, changed, cliOptions, draftOf, type Draft } from './draft';
   import type { Setting } from './fields';
@@ -29,6 +30,7 @@
 
   function label(setting: Setting, text = ''): string {
     if (setting.kind === 'flag') return t(text ? 'common.yes' : 'common.no');
+    if (setting.kind === 'retained' && text === UNLIMITED) return t('settings.unlimited');
     return typeof setting.kind === 'string' ? visible(text || setting.fallback || '–') : word('choice', text);
   }
 </script>

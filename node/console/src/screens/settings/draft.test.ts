@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { applyDraft, cliOptions, draftOf } from './draft';
-import { DELIVERY } from './fields';
+import { DELIVERY, STORAGE } from './fields';
 
 const settings = {
   lease_ms: 30_000,
@@ -24,4 +24,12 @@ test('removing a limit removes its policy', () => {
   const draft = { ...draftOf(DELIVERY, settings), max_attempts: '' };
   expect(applyDraft(DELIVERY, settings, draft).on_exhausted).toBeUndefined();
   expect(cliOptions(DELIVERY, settings, draft, false)['max-attempts']).toBe('0');
+});
+
+test('an unlimited retention count is a word in the form, and a number in requests', () => {
+  const kept = { retain: { count: 9_007_199_254_740_991 } };
+  const draft = draftOf(STORAGE, kept);
+  expect(draft['retain.count']).toBe('unlimited');
+  expect(applyDraft(STORAGE, {}, draft)).toEqual(kept);
+  expect(cliOptions(STORAGE, {}, draft, false).retain).toEqual(['count:9007199254740991']);
 });

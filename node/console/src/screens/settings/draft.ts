@@ -1,16 +1,16 @@
 // Converts between the API's settings and the texts of a form.
 import type { Options } from '../../lib/shell';
-import { count, duration, size } from '../../lib/units';
+import { count, duration, retained, size } from '../../lib/units';
 import type { Setting } from './fields';
 
 /** A text for each setting. A flag is `true` or empty. */
 export type Draft = Record<string, string>;
 type Tree = Record<string, unknown>;
 
-const UNITS = { duration, size, count };
+const UNITS = { duration, size, count, retained };
 
 export const unitOf = ({ kind }: Setting) =>
-  kind === 'duration' || kind === 'size' || kind === 'count' ? UNITS[kind] : undefined;
+  kind === 'duration' || kind === 'size' || kind === 'count' || kind === 'retained' ? UNITS[kind] : undefined;
 
 export const applies = (setting: Setting, draft: Draft): boolean =>
   setting.needs?.some((name) => parseInt(draft[name] ?? '', 10) > 0) ?? true;
@@ -54,7 +54,7 @@ function retainRules(draft: Draft): string[] {
   const rules = [
     draft['retain.until_done'] && 'until-done',
     bound('for', draft['retain.for_ms']),
-    bound('count', draft['retain.count']),
+    bound('count', String(retained.parse(draft['retain.count']?.trim() ?? ''))),
     bound('size', draft['retain.bytes']),
     draft['retain.latest_per_key'] && 'latest-per-key',
   ].filter((rule): rule is string => Boolean(rule));

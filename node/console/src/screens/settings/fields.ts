@@ -3,7 +3,7 @@
 export interface Setting {
   /** The API field; a dot goes into a nested object. */
   name: (typeof DELIVERY | typeof LIMITS | typeof STORAGE)[number]['name'];
-  kind: 'duration' | 'size' | 'count' | 'text' | 'list' | 'flag' | readonly string[];
+  kind: 'duration' | 'size' | 'count' | 'retained' | 'text' | 'list' | 'flag' | readonly string[];
   /** The command line's option. */
   option: string;
   /** What applies if it is left empty. */
@@ -56,7 +56,7 @@ export const STORAGE = [
   { name: 'max_bytes', kind: 'size', option: 'max-bytes' },
   { name: 'on_full', kind: OVERFLOW, option: 'on-full', needs: ['max_length', 'max_bytes'] },
   { name: 'retain.for_ms', kind: 'duration', option: 'retain' },
-  { name: 'retain.count', kind: 'count', option: 'retain' },
+  { name: 'retain.count', kind: 'retained', option: 'retain' },
   { name: 'retain.bytes', kind: 'size', option: 'retain' },
   { name: 'routes', kind: 'list', option: 'route' },
   { name: 'trace_bytes', kind: 'size', option: 'trace' },
