@@ -1,0 +1,1 @@
+"""Servers, clients and third-party suites for the tests of the Kafka gateway."""
