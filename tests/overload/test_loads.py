@@ -5,7 +5,8 @@ from functools import partial
 import pytest
 
 from drivers import DRIVERS
-from harness import loads
+from drivers.kafka import Kafka
+from harness import kafka_loads, loads
 
 
 def through(*methods, least_streams=1):
@@ -61,3 +62,8 @@ def test_beyond_quota(survives, kind, method):
 @having("route")
 def test_costly_routing(survives, kind):
     survives(loads.costly_routing, kind)
+
+
+@pytest.mark.parametrize("load", ["compressed_batches", "wide_fetches", "large_groups"])
+def test_kafka(survives, load):
+    survives(getattr(kafka_loads, load), Kafka)

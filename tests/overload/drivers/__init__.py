@@ -4,5 +4,6 @@ from .amqp import Amqp
 from .base import Driver
 from .grpc import Grpc
 from .http import Http1, Http2
+from .kafka import Kafka
 
-DRIVERS: list[type[Driver]] = [Grpc, Http1, Http2, Amqp]
+DRIVERS: list[type[Driver]] = [Grpc, Http1, Http2, Amqp, Kafka]

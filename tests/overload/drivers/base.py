@@ -5,9 +5,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Mapping
 from typing import Any, ClassVar
 
-from amqp.harness.broker import Gateway
-
 from .link import Link
+from .server import Server
 
 
 class Refused(ConnectionError):
@@ -23,8 +22,10 @@ class Driver(ABC):
     name: ClassVar[str]
     # Consumers, readers or watches that one connection can carry.
     streams: ClassVar[int]
+    # The largest body that the node accepts.
+    largest: ClassVar[int] = 16 * 2**20
 
-    def __init__(self, node: Gateway, namespace: str) -> None:
+    def __init__(self, node: Server, namespace: str) -> None:
         self.node, self.namespace, self.link = node, namespace, Link()
         self.holds: list[asyncio.Task[None]] = []
         # Told why the node ended a hold.

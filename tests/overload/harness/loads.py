@@ -14,7 +14,6 @@ from . import topology
 from .scene import HOSTILE, Scene
 
 MIB = 2**20
-LARGEST = 16 * MIB
 # Few slots, so that a small load can fill them.
 FEW_SLOTS = ("--client-connections-max", "100", "--amqp-connections-max", "40")
 
@@ -64,7 +63,9 @@ async def largest_messages(scene: Scene) -> None:
     await scene.create(queues)
     clients = [await scene.connect() for _ in queues]
     pairs = zip(clients, queues, strict=True)
-    await scene.neighbour_works_during([scene.spawn(scene.publish(*pair, body(LARGEST))) for pair in pairs])
+    await scene.neighbour_works_during(
+        [scene.spawn(scene.publish(*pair, body(scene.kind.largest))) for pair in pairs]
+    )
     assert any(scene.confirmed[queue] for queue in queues), f"all were refused: {scene.refusals}"
 
 
@@ -74,7 +75,7 @@ async def stalled_uploads(scene: Scene) -> None:
 
     async def stall() -> None:
         async with scene.visit() as client:
-            await client.publish_half("uploads", body(LARGEST))
+            await client.publish_half("uploads", body(scene.kind.largest))
 
     async def keep_stalling() -> None:
         # Otherwise the neighbour would only have to outlast the node's timeouts.

@@ -3,18 +3,18 @@
 import asyncio
 import uuid
 
-from amqp.harness.broker import Gateway
 from conformance.harness.common import PATIENCE
 
 from drivers import DRIVERS
 from drivers.base import Driver
+from drivers.server import Server
 
 NAMESPACE = "neighbour"
 # Small and large messages use different budgets.
 SIZES = (100, 1_200_000)
 
 
-async def round_trip(node: Gateway, kind: type[Driver], size: int) -> str | None:
+async def round_trip(node: Server, kind: type[Driver], size: int) -> str | None:
     """Publishes, receives and acknowledges a message on a new connection. Returns what went wrong."""
     queue, body = queue_name(kind, size), uuid.uuid4().hex.encode().ljust(size, b"x")
     step, error = "connect", "none"
@@ -61,7 +61,7 @@ def queues() -> list[str]:
     return [queue_name(kind, size) for kind in DRIVERS for size in SIZES]
 
 
-async def works(node: Gateway) -> None:
+async def works(node: Server) -> None:
     results = await asyncio.gather(*(round_trip(node, kind, size) for kind in DRIVERS for size in SIZES))
     if failures := [result for result in results if result]:
         raise AssertionError("\n".join(["the neighbour is stuck:", *failures]))

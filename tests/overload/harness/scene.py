@@ -5,13 +5,14 @@ import time
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Any
 
-from amqp.harness.broker import Gateway, running
-from conformance.harness.cluster import Cluster
+from conformance.harness.cluster import Cluster, running
 from conformance.harness.common import PATIENCE
 
 from drivers.base import Driver
+from drivers.server import Server
 
 from . import neighbour
 from .watchdog import CAP_MIB, Watchdog
@@ -23,7 +24,7 @@ Load = Callable[["Scene"], Coroutine[Any, Any, None]]
 class Scene:
     def __init__(self, cluster: Cluster, kind: type[Driver]) -> None:
         self.cluster, self.kind = cluster, kind
-        self.node: Gateway = cluster.nodes[0]
+        self.node: Server = cluster.nodes[0]
         self.watchdog = Watchdog(self.node.process)
         self.clients: set[Driver] = set()
         self.tasks: list[asyncio.Task[None]] = []
@@ -155,7 +156,7 @@ def run(
     seconds: float = 4 * PATIENCE,
 ) -> None:
     """Each load gets a new node, so that the peak is its own."""
-    with running(1, *flags) as cluster:
+    with running(1, partial(Server, flags=flags)) as cluster:
         scene = Scene(cluster, kind)
         try:
             asyncio.run(scene.supervise(load, seconds))
