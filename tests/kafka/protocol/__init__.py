@@ -1,0 +1,1 @@
+"""Our own tests of the Kafka protocol, with real clients and with raw requests."""
