@@ -19,9 +19,15 @@ pytestmark = pytest.mark.full
 KILLS = 50
 
 
+def tolerances(cluster):
+    """How many nodes each shard can lose."""
+    return [it["tolerance"] for it in cluster.http("GET", "shards")["shards"]]
+
+
 def spread(cluster):
     """Returns the shards of the partitions. The first is also the home of the coordinators."""
-    cluster.cli("namespace", "update", "default", "--partitions", str(PARTITIONS))
+    cluster.http("PUT", "namespaces/default/partitions", {"partitions": PARTITIONS})
+    until("replicas", lambda: tolerances(cluster) == [1] * PARTITIONS)
     [shards] = [it["partition_shards"] for it in cluster.http("GET", "namespaces")["namespaces"]]
     assert len(set(shards)) == PARTITIONS
     return shards
