@@ -104,14 +104,15 @@ quorate_start() {
     wait_for 60 quorate_serves
 }
 
-# quorate_node N: starts it, the first time or again. It serves AMQP if $quorate_amqp is set.
+# quorate_node N: starts it, the first time or again. It serves AMQP if $quorate_amqp is set, and Kafka if $quorate_kafka is.
 quorate_node() {
     local i=$1 port=$((quorate_port + 10 * ($1 - 1))) members
     members=n1=127.0.0.1:$((quorate_port + 1)),n2=127.0.0.1:$((quorate_port + 11)),n3=127.0.0.1:$((quorate_port + 21))
     spawn quorate "$i" "$quorate" serve --name "n$i" --data-dir "$scratch/quorate/n$i" \
         --client-addr "127.0.0.1:$port" --peer-addr "127.0.0.1:$((port + 1))" \
         --http-addr "127.0.0.1:$((port + 2))" --bootstrap "$members" \
-        ${quorate_amqp:+--amqp-addr "127.0.0.1:$(quorate_amqp_port "$i")"}
+        ${quorate_amqp:+--amqp-addr "127.0.0.1:$(quorate_amqp_port "$i")"} \
+        ${quorate_kafka:+--kafka-addr "127.0.0.1:$((port + 4))"}
 }
 
 quorate_serves() {

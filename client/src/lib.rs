@@ -109,7 +109,7 @@ mod users;
 mod worker;
 
 pub use answers::{
-    Act, ConsumerStat, CreatedQueue, CreatedSubscription, Diagnosis, DiskState, Layout, Member,
+    Act, ConsumerStat, CreatedQueue, CreatedSubscription, Diagnosis, DiskState, KafkaOffset, Layout, Member,
     MemberVersions, Members, MessageEvent, MessageFailure, MessageState, NodeInfo, Obstacle, Peeked,
     PeekedMessage, PlannedMove, ProducerSession, QueueCheck, QueueDetails, QueueInfo, QueueStat,
     ReplicaStatus, Role, ShardInfo, SubscriptionInfo, Survivor, Unparked, Versions,

@@ -1,5 +1,6 @@
 //! Node configuration and its validation.
 
+mod kafka;
 mod sharding;
 
 use std::net::IpAddr;
@@ -11,6 +12,7 @@ use quorate_tls::Identity;
 
 use crate::{service, shards::proposal};
 
+pub use kafka::KafkaListeners;
 pub use sharding::{REPLICAS_PER_NODE_MAX, Sharding};
 
 /// Stands for the hash of the first token if its file does not exist. No token has it.
@@ -31,6 +33,8 @@ pub struct Config {
     pub http_addr: String,
     /// `host:port` for the AMQP gateway, which takes its listener with [`crate::Node::take_amqp_port`].
     pub amqp_addr: Option<String>,
+    /// The ports of the Kafka gateway, which takes them with [`crate::Node::take_kafka_ports`].
+    pub kafka: KafkaListeners,
     /// Settings of the HTTP API, which is served there too.
     pub http: crate::http::Settings,
     /// `host:port` at which clients reach it, if that is not where it listens: behind a load balancer, or in
@@ -131,6 +135,7 @@ impl Config {
             peer_addr: "127.0.0.1:7401".into(),
             http_addr: "127.0.0.1:7402".into(),
             amqp_addr: None,
+            kafka: KafkaListeners::default(),
             http: crate::http::Settings::default(),
             advertise_client_addr: None,
             advertise_peer_addr: None,
@@ -180,6 +185,8 @@ impl Config {
             ("http-addr", &self.http_addr),
         ];
         addresses.extend(self.amqp_addr.iter().map(|addr| ("amqp-addr", addr)));
+        addresses.extend(self.kafka.addrs.iter().map(|addr| ("kafka-addr", addr)));
+        self.kafka.check()?;
         for &(key, addr) in &addresses {
             if split_addr(addr).is_none() {
                 return invalid(key, &format!("{addr:?} is not host:port"));

@@ -38,6 +38,7 @@ pub use backups::BackupBytes;
 pub use components::Components;
 pub use config::Config;
 pub use edge::http::port as http;
+pub use edge::kafka;
 pub use edge::listen::descriptors;
 pub use edge::local::{GatewayPort, Local};
 pub use node::Node;

@@ -25,6 +25,7 @@ use crate::cluster::{self, Inbox, Members};
 use crate::components::Components;
 use crate::config::{Config, Invalid, MISSING_TOKEN};
 use crate::edge::issuer;
+use crate::edge::kafka::KafkaPort;
 use crate::edge::listen::descriptors::Budget;
 use crate::edge::local::GatewayPort;
 use crate::replicas::{self, Base, Keeper, Running, as_member};
@@ -52,9 +53,16 @@ pub struct Node {
     draining: CancellationToken,
     servers: Vec<JoinHandle<()>>,
     tasks: Vec<JoinHandle<()>>,
-    amqp: Mutex<Option<GatewayPort>>,
+    gateways: Mutex<GatewayPorts>,
     /// Keeps other processes out of the data directory.
     _dir: DataDir,
+}
+
+/// The ports that the gateways have not taken yet.
+#[derive(Default)]
+struct GatewayPorts {
+    amqp: Option<GatewayPort>,
+    kafka: Vec<KafkaPort>,
 }
 
 /// Cancels the servers if the start is given up half way.
@@ -62,7 +70,7 @@ struct Started {
     stop: CancellationToken,
     servers: Mutex<Vec<JoinHandle<()>>>,
     place: Place,
-    amqp: Mutex<Option<GatewayPort>>,
+    gateways: Mutex<GatewayPorts>,
     service: Service,
     peer_api: PeerApi,
     draining: CancellationToken,
@@ -137,9 +145,9 @@ impl Node {
         }
         let removal = end.clone();
         tasks.push(until(&base.stop, async move { removal.because(directory.keep_reporting(&me).await) }));
-        let (servers, amqp) =
-            (std::mem::take(&mut *started.servers.lock()), started.amqp.lock().take().into());
-        Ok(Self { base, first, end, draining: started.draining.clone(), servers, tasks, amqp, _dir: dir })
+        let servers = std::mem::take(&mut *started.servers.lock());
+        let gateways = std::mem::take(&mut *started.gateways.lock()).into();
+        Ok(Self { base, first, end, draining: started.draining.clone(), servers, tasks, gateways, _dir: dir })
     }
 
     /// `host:port` of the client API, as clients are told.
@@ -149,7 +157,12 @@ impl Node {
 
     /// The port of [`Config::amqp_addr`], once.
     pub fn take_amqp_port(&self) -> Option<GatewayPort> {
-        self.amqp.lock().take()
+        self.gateways.lock().amqp.take()
+    }
+
+    /// The ports of [`Config::kafka`], once.
+    pub fn take_kafka_ports(&self) -> Vec<KafkaPort> {
+        std::mem::take(&mut self.gateways.lock().kafka)
     }
 
     /// The node's replica of shard 0.
@@ -257,6 +270,8 @@ async fn listen_and_serve(
     let health = bind(&*ports.http, &config.http_addr, "HTTP").await?;
     let amqp = OptionFuture::from(config.amqp_addr.as_ref().map(|addr| bind(&*ports.clients, addr, "AMQP")));
     let amqp = amqp.await.transpose()?;
+    let kafka = config.kafka.addrs.iter().map(|addr| bind(&*ports.clients, addr, "Kafka"));
+    let kafka = futures::future::try_join_all(kafka).await?;
     let peer_port = peers.local_addr().map_err(|e| listen_error(&config.peer_addr, "peers", e))?.port();
     let port = clients.local_addr().map_err(|e| listen_error(&config.client_addr, "clients", e))?.port();
     let place = Place {
@@ -291,8 +306,14 @@ async fn listen_and_serve(
         servers.push(keep_jwt_keys(parts, to_fetch, stop.clone())?);
     }
     let servers = Mutex::new(servers);
-    let amqp = Mutex::new(amqp.map(|listener| GatewayPort { listener, node }));
-    Ok((Started { amqp, stop, servers, place, service, peer_api, draining }, budget))
+    let kafka = kafka.into_iter().enumerate().map(|(nth, listener)| {
+        let port = listener.local_addr().map_or(0, |addr| addr.port());
+        let advertised = config.kafka.advertised(nth, port, &place.client_addr);
+        KafkaPort { advertised, listener, slots: budget.clients.clone() }
+    });
+    let amqp = amqp.map(|listener| GatewayPort { listener, node });
+    let gateways = Mutex::new(GatewayPorts { amqp, kafka: kafka.collect() });
+    Ok((Started { gateways, stop, servers, place, service, peer_api, draining }, budget))
 }
 
 fn keep_jwt_keys(

@@ -126,6 +126,14 @@ pub struct NamespaceUsage {
     pub in_transit: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GatewayCall {
+    /// Empty in a response.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub cluster_id: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub data: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RelayRequest {
     #[prost(bytes = "bytes", tag = "1")]
     pub cluster_id: ::prost::bytes::Bytes,
@@ -2059,6 +2067,28 @@ pub mod directory_client {
                 .insert(GrpcMethod::new("quorate.peer.v1.Directory", "Relay"));
             self.inner.unary(req, path, codec).await
         }
+        /// Passes a call to the node's Kafka gateway, which defines its encoding.
+        pub async fn gateway(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GatewayCall>,
+        ) -> std::result::Result<tonic::Response<super::GatewayCall>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.peer.v1.Directory/Gateway",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.peer.v1.Directory", "Gateway"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -2126,6 +2156,11 @@ pub mod directory_server {
             &self,
             request: tonic::Request<super::RelayRequest>,
         ) -> std::result::Result<tonic::Response<super::RelayResponse>, tonic::Status>;
+        /// Passes a call to the node's Kafka gateway, which defines its encoding.
+        async fn gateway(
+            &self,
+            request: tonic::Request<super::GatewayCall>,
+        ) -> std::result::Result<tonic::Response<super::GatewayCall>, tonic::Status>;
     }
     /// Spreads the catalogue, and reaches shards of which the caller has no replica.
     /// Every request carries the cluster id of shard 0.
@@ -2496,6 +2531,49 @@ pub mod directory_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RelaySvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.peer.v1.Directory/Gateway" => {
+                    #[allow(non_camel_case_types)]
+                    struct GatewaySvc<T: Directory>(pub Arc<T>);
+                    impl<T: Directory> tonic::server::UnaryService<super::GatewayCall>
+                    for GatewaySvc<T> {
+                        type Response = super::GatewayCall;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GatewayCall>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Directory>::gateway(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GatewaySvc(inner);
                         let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -108,6 +108,7 @@ fn of_messages() -> Vec<Call> {
             v1::DeleteScheduleRequest { name: "s".into(), ..Default::default() }.encode_to_vec(),
         ),
         ("Schedules.List", Permitted, Vec::new()),
+        ("Kafka.ListOffsets", Permitted, Vec::new()),
         (
             "Schedules.Put",
             Permitted,

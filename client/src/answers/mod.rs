@@ -2,6 +2,7 @@
 //! in the public API.
 
 mod cluster;
+mod kafka;
 mod message;
 mod producer;
 mod queue;
@@ -11,6 +12,7 @@ mod subscription;
 pub use cluster::{
     Act, Diagnosis, DiskState, Member, MemberVersions, Members, ReplicaStatus, Role, Survivor, Versions,
 };
+pub use kafka::KafkaOffset;
 pub use message::{MessageEvent, MessageFailure, MessageState, Peeked, PeekedMessage};
 pub use producer::ProducerSession;
 pub use queue::{CreatedQueue, QueueCheck, QueueDetails, QueueInfo, QueueStat};

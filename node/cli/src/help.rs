@@ -30,6 +30,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
             "explain",
             "consumers",
             "producers",
+            "groups",
             "namespace",
             "export",
             "import",

@@ -32,6 +32,7 @@ mod explain;
 mod failure;
 mod frame;
 mod grant;
+mod groups;
 mod habits;
 mod health;
 mod help;
@@ -171,6 +172,8 @@ Examples:
     Consumers(consumers::Args),
     /// List producer sessions, which deduplicate retried publishes.
     Producers(producers::Args),
+    /// List the offsets and lag of Kafka consumer groups.
+    Groups(groups::Args),
     /// List, redrive, discard or move parked (dead-lettered) messages.
     #[command(
         subcommand,
@@ -426,6 +429,7 @@ async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Explain(args) => explain::run(args).await,
         Cmd::Consumers(args) => consumers::run(args).await,
         Cmd::Producers(args) => producers::run(args).await,
+        Cmd::Groups(args) => groups::run(args).await,
         Cmd::Parked(subcommand) => parked::run(subcommand).await,
         Cmd::Message(subcommand) => message::run(subcommand).await,
         Cmd::Delayed(subcommand) => delayed::run(subcommand).await,

@@ -30,6 +30,7 @@ mod ids;
 mod lane_store;
 pub mod legacy;
 pub mod limits;
+mod log;
 mod lookup;
 pub mod memory;
 pub mod message;

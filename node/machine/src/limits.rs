@@ -134,3 +134,12 @@ pub const PARTITION_FAN_OUT_MAX: u64 = 1000;
 pub const RELAY_PARCELS_MAX: usize = 256;
 /// Bytes that one command relays, unless its first parcel is larger.
 pub const RELAY_BYTES: usize = 256 << 10;
+
+/// Messages in one `Append`. They need consecutive offsets, so the leader cannot split them.
+pub const APPEND_MESSAGES_MAX: usize = 65_536;
+/// The batches of a producer that a partition recognizes when they are repeated.
+pub const APPENDER_BATCHES: usize = 5;
+/// A partition forgets a producer that has been idle for this long.
+pub const APPENDER_TTL_MS: u64 = 24 * 60 * 60 * 1000;
+/// The encoded settings of a log queue.
+pub const LOG_SETTINGS_BYTES_MAX: usize = 4096;

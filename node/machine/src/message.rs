@@ -62,6 +62,38 @@ impl Message {
     }
 }
 
+/// What a Kafka record has beyond a [`Message`], encoded in the same bytes. Other readers skip these fields.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct RecordFields {
+    /// See [`Message::key`].
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: Bytes,
+    /// Its event time; absent: its publish time.
+    #[prost(sint64, optional, tag = "100")]
+    pub time_ms: Option<i64>,
+    /// Its key is empty, and not null.
+    #[prost(bool, tag = "101")]
+    pub has_empty_key: bool,
+    /// Its body is null, and not empty. In a compacted log that deletes its key.
+    #[prost(bool, tag = "102")]
+    pub has_null_body: bool,
+    /// The indexes of the headers whose values are null.
+    #[prost(uint32, repeated, packed = "false", tag = "103")]
+    pub null_headers: Vec<u32>,
+}
+
+impl RecordFields {
+    /// Of an encoded message. One that cannot be read has none.
+    pub fn of(encoded: Bytes) -> Self {
+        prost::Message::decode(encoded).unwrap_or_default()
+    }
+
+    /// Whether its key is not null.
+    pub fn has_key(&self) -> bool {
+        self.has_empty_key || !self.key.is_empty()
+    }
+}
+
 /// One header of a message.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Header {

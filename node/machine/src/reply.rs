@@ -72,6 +72,8 @@ pub enum Reply {
     },
     /// To [`crate::command::Transact`].
     Transacted(Transacted),
+    /// The result of an [`Append`](crate::command::Append).
+    Appended(Appended),
     /// To [`crate::command::Attach`].
     Attached(Attached),
     /// To [`crate::command::Settle`].
@@ -288,4 +290,22 @@ pub struct NotSettled {
     pub first_token: u64,
     /// Why.
     pub refusal: Refusal,
+}
+
+/// What became of the batch of an [`Append`](crate::command::Append).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Appended {
+    /// It is stored, now or by an earlier attempt.
+    Stored {
+        /// Of its first message.
+        offset: u64,
+        /// When it was stored.
+        time_ms: u64,
+    },
+    /// It does not follow its producer's last batch.
+    OutOfOrder,
+    /// Its producer has a higher epoch.
+    Fenced,
+    /// It is transactional while its producer has no open transaction in the partition, or the reverse.
+    NotInTransaction,
 }

@@ -29,6 +29,8 @@ pub(crate) enum Placing {
     Passing,
     /// They have reached their partition.
     Arrived,
+    /// Their producer has chosen this partition.
+    Chosen,
 }
 
 impl Placing {
@@ -36,6 +38,7 @@ impl Placing {
         match op {
             Op::Publish(one) if !one.namespace.contains('@') => Self::Rotating,
             Op::Transact(one) if !one.namespace.contains('@') => Self::Rotating,
+            Op::Append(_) => Self::Chosen,
             _ => Self::Local,
         }
     }

@@ -45,6 +45,7 @@ pub(crate) struct Tx<'a, S: Store> {
     pub(crate) routed: BTreeMap<u32, u64>,
     pub(crate) placing: Placing,
     pub(crate) sent: Sent,
+    pub(crate) appending: crate::log::Appending,
     /// See [`Tx::has_unsent`].
     pub(crate) some_unsent: Option<bool>,
     /// See [`Tx::numbers_from`].
@@ -100,6 +101,7 @@ impl<'a, S: Store> Tx<'a, S> {
             routed: BTreeMap::new(),
             placing: Placing::default(),
             sent: Sent::default(),
+            appending: Default::default(),
             some_unsent: None,
             numbers_from: None,
             budget,

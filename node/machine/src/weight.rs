@@ -58,6 +58,10 @@ pub(crate) fn transaction(command: &Transact) -> u64 {
         + command.require.len() as u64 * REQUIRE_ROWS
 }
 
+pub(crate) fn append(command: &crate::command::Append) -> u64 {
+    2 * BATCH_ROWS * command.lengths.len().div_ceil(crate::limits::CHUNK_MESSAGES_WITH_ROWS_MAX) as u64
+}
+
 pub(crate) fn relay(command: &Relay) -> u64 {
     let messages: u64 = command.parcels.iter().map(|one| batch(one.lengths.len(), one.attributes)).sum();
     // A definition touches the subscriptions that it lists, and each takes some bytes of it.

@@ -65,6 +65,8 @@ pub enum Kind {
     Status,
     /// The rate limit of the tenant that `first` names allows a delivery again, or its burst is whole again.
     Refill,
+    /// Compaction of a log queue takes a step, or a producer of `Append` may have expired.
+    Log,
     /// Parked messages were redriven or discarded, those of so many that the selector names. Of a command, or
     /// of the job before it.
     Unparked,

@@ -10,7 +10,7 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use quorate_proto::peer::v1::directory_client::DirectoryClient;
-use quorate_proto::peer::v1::{FetchRequest, RelayRequest};
+use quorate_proto::peer::v1::{FetchRequest, GatewayCall, RelayRequest};
 pub use quorate_proto::peer::v1::{
     NamespaceUsage, NodeReport, RelayResponse, ReplicaReport, ReportResponse, ShardRequest,
 };
@@ -89,6 +89,17 @@ impl Links {
     ) -> Result<RelayResponse, String> {
         let deadline = SLOW_TIMEOUT + Duration::from_secs((command.len() / RELAY_BYTES_PER_SECOND) as u64);
         self.within(addr, deadline, self.to(addr).relay(RelayRequest { cluster_id, command, is_probe })).await
+    }
+
+    /// Calls a node's Kafka gateway.
+    pub async fn gateway(
+        &self,
+        addr: &str,
+        cluster_id: Bytes,
+        data: Bytes,
+        deadline: Duration,
+    ) -> Result<Bytes, String> {
+        Ok(self.within(addr, deadline, self.to(addr).gateway(GatewayCall { cluster_id, data })).await?.data)
     }
 
     /// A shard's part of a backup. It has a connection of its own, so that it delays no report.

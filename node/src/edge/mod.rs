@@ -6,6 +6,7 @@ pub mod forward;
 pub mod grpc;
 pub mod http;
 pub mod issuer;
+pub mod kafka;
 pub mod listen;
 pub mod local;
 mod openmetrics;

@@ -207,6 +207,12 @@ impl Service {
                 Some(info) => Found::Is(Principal::user(info, Proof::Certificate, 0)),
                 None => Found::Nobody(Unauthenticated::Missing),
             },
+            Credentials::Scram(name, key) => {
+                let found = user(name)?.filter(|info| info.user.scram.iter().any(|it| it.stored_key == key));
+                found.map_or(Found::Nobody(Unauthenticated::Wrong), |info| {
+                    Found::Is(Principal::user(info, Proof::Password, 0))
+                })
+            }
             Credentials::Unreadable => Found::Nobody(Unauthenticated::Wrong),
             Credentials::Password(name, password) => Found::If(user(name)?, password.clone()),
             Credentials::Token(given) if jwt::is_one(given) => {

@@ -25,6 +25,9 @@ pub(super) fn check_key(key: &str) -> Result<(), Refusal> {
             format!("{key:?} is reserved for a schedule; use the schedule API to change it")
         }
         _ if key.starts_with(IDEMPOTENCY_PREFIX) => format!("{key:?} is reserved for an idempotency key"),
+        _ if key.starts_with(quorate_terms::names::KAFKA_PREFIX) => {
+            format!("{key:?} is reserved for Kafka groups and transactions")
+        }
         _ => return Ok(()),
     };
     Err(Refusal::Invalid { field: "key", problem: problem.into() })

@@ -31,6 +31,7 @@ pub mod layout;
 mod lead;
 pub mod leader;
 pub mod leases;
+pub mod logs;
 pub mod metrics;
 pub mod namespaces;
 pub mod parked;
@@ -114,6 +115,7 @@ struct Shared {
     is_member: AtomicBool,
     process: OnceLock<Arc<dyn process::Process>>,
     directory: Directory,
+    gateway: RwLock<Option<std::sync::Weak<dyn logs::Gateway>>>,
     served: RwLock<BTreeMap<ShardId, Arc<served::Served>>>,
     transport: Arc<dyn Transport>,
     admission: Admission,
@@ -163,6 +165,7 @@ impl Service {
             is_member: AtomicBool::new(false),
             process: OnceLock::new(),
             directory,
+            gateway: RwLock::default(),
             served: RwLock::default(),
             transport,
             admission,

@@ -212,7 +212,7 @@ impl Service {
 }
 
 /// The shard of each partition. One that follows a missing one does not count yet.
-fn without_gaps(first: ShardId, others: std::collections::BTreeMap<u32, ShardId>) -> Vec<ShardId> {
+pub(super) fn without_gaps(first: ShardId, others: std::collections::BTreeMap<u32, ShardId>) -> Vec<ShardId> {
     let others = (1..).zip(others).map_while(|(expected, (k, shard))| (k == expected).then_some(shard));
     [first].into_iter().chain(others).collect()
 }

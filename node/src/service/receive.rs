@@ -36,6 +36,8 @@ pub struct Receive {
     pub subscription: String,
     /// The most messages; 0 means 1.
     pub count: u32,
+    /// The most bytes, unless the first message is larger; 0 means the largest that is allowed.
+    pub bytes: usize,
     /// How long to wait for the first message.
     pub wait_ms: u64,
     /// The length of the leases; 0: as the subscription has it.
@@ -101,7 +103,8 @@ impl Service {
             credit,
             session_timeout_ms: SESSION_TIMEOUT_MS_MIN,
             name: wanted.name,
-            credit_bytes: PEEK_BYTES_MAX as u64,
+            credit_bytes: if wanted.bytes == 0 { PEEK_BYTES_MAX } else { wanted.bytes.min(PEEK_BYTES_MAX) }
+                as u64,
             role: if has_roles { Role::Passive } else { Role::Shared }.into(),
             ..Attach::default()
         };

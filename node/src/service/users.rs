@@ -83,6 +83,7 @@ impl Service {
         let changed = |user: &mut User| {
             if let Some(password) = &password {
                 user.password.clone_from(password);
+                user.scram.clear();
                 user.tokens.retain(|token| !is_session(token));
             }
             less.iter().for_each(|one| revoke(&mut user.grants, one));
@@ -240,7 +241,7 @@ impl Service {
     }
 
     /// Changes a user as it is, however often somebody else does so meanwhile.
-    async fn change_user(
+    pub(super) async fn change_user(
         &self,
         context: &Context,
         name: &str,
@@ -259,7 +260,7 @@ impl Service {
     }
 
     /// Waits until a change of a user has reached the nodes, and a revocation every data shard.
-    async fn spread(
+    pub(super) async fn spread(
         &self,
         context: &Context,
         done: Result<(), CommandError>,

@@ -330,6 +330,16 @@ bugs! {
     PartitionStarved = "partition-starved", "P11";
     /// A partition adopts the outdated definition of a partition 0 that has lost data.
     StaleDefinitionAdopted = "stale-definition-adopted", "P1";
+    /// A Kafka fetch of committed records returns those of an open transaction.
+    FetchPastStable = "fetch-past-stable", "P15";
+    /// A partition stores a late batch of a Kafka transaction that has ended.
+    AppendAfterResolve = "append-after-resolve", "P15";
+    /// A member of an earlier generation of a Kafka group commits offsets.
+    StaleGenerationCommits = "stale-generation-commits", "P4";
+    /// Compaction lets an aborted record replace a committed one.
+    AbortedRecordSupersedes = "aborted-record-supersedes", "P9";
+    /// Kafka transactions are decided while a backup opens its snapshots.
+    DecisionDuringBackup = "decision-during-backup", "P15";
 }
 
 impl Bug {

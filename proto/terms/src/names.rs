@@ -23,10 +23,15 @@ pub fn is_queue_name(text: &str) -> bool {
 
 /// Whether a KV key holds a schedule or the AMQP policies. Deleting by prefix leaves those.
 pub fn is_reserved_key(key: &str) -> bool {
-    key.starts_with("$schedule/") || key == crate::routing::AMQP_POLICIES_KEY
+    key.starts_with("$schedule/") || key.starts_with(KAFKA_PREFIX) || key == crate::routing::AMQP_POLICIES_KEY
 }
 
 /// The namespace of an AMQP virtual host: `/` is `default`, and a leading slash is optional.
 pub fn namespace_of_vhost(vhost: &str) -> &str {
     Some(vhost.strip_prefix('/').unwrap_or(vhost)).filter(|name| !name.is_empty()).unwrap_or("default")
 }
+
+/// The keys under which the Kafka gateway stores groups, offsets and transactions.
+pub const KAFKA_PREFIX: &str = "$kafka/";
+/// Those of committed offsets. Their values are JSON.
+pub const KAFKA_OFFSET_PREFIX: &str = "$kafka/offset/";

@@ -236,6 +236,8 @@ impl Facts {
             | Op::Bind(_) => {}
             // Only drills have partitions; a backup also proposes an empty trim.
             Op::PartitionQueue(_) | Op::Relay(_) | Op::TrimRelayed(_) => {}
+            // Only a drill has Kafka clients.
+            Op::CreateLog(_) | Op::UpdateLog(_) | Op::Append(_) | Op::Mark(_) | Op::TrimLog(_) => {}
         }
     }
 

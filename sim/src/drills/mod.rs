@@ -15,6 +15,7 @@ mod founder;
 mod harness;
 mod install;
 mod jobs;
+mod kafka;
 mod neighbours;
 mod orders;
 mod recover;
@@ -87,6 +88,8 @@ pub(crate) enum Drill {
     LostDefinitions,
     /// Partitioned queues while links are cut and definitions change, then a backup and its restore.
     Partitions,
+    /// Kafka transactions, compaction and a group while nodes fail, then a backup and its restore.
+    Kafka,
     /// Many days with backups, upgrades, lost disks and a restore.
     Year,
 }
@@ -96,6 +99,7 @@ pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Pa
     interpose::arm(seed).map_err(|e| e.to_string())?;
     let hooks = match drill {
         Drill::Shards => Some(shards::partitions::hooks(seed, &[0, 5, 25])),
+        Drill::Kafka => Some(shards::partitions::hooks(seed, &[0])),
         Drill::Partitions => Some(shards::partitions::hooks(seed, &[25])),
         _ => None,
     };
@@ -110,7 +114,7 @@ pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Pa
         Drill::Shards => shards::chaos::shape(seed),
         Drill::Catalogue => shards::catalogue::SHAPE,
         Drill::ShardLoss | Drill::LostDefinitions => shards::loss::SHAPE,
-        Drill::Partitions => shards::partitions::SHAPE,
+        Drill::Partitions | Drill::Kafka => shards::partitions::SHAPE,
         _ => Shape::ONE_SHARD,
     };
     let (stage, mut table) = (&mut Stage::new(seed, rate, shape, dir)?, String::new());
@@ -139,6 +143,7 @@ pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Pa
         Drill::ShardLoss => shards::loss::run(stage),
         Drill::LostDefinitions => shards::lost_definitions::run(stage),
         Drill::Partitions => shards::partitions::run(stage),
+        Drill::Kafka => kafka::run(stage),
         Drill::Year => year::run(stage, days).map(|months| table = months),
     }?;
     stage.audit()?;

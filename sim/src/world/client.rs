@@ -157,9 +157,13 @@ impl ClientHost {
 
     /// A bare connection to a node's client port.
     pub(crate) async fn dial(&self, node: usize) -> std::io::Result<quorate_client::BoxedIo> {
+        self.dial_port(node, PORTS[0].0).await
+    }
+
+    pub(crate) async fn dial_port(&self, node: usize, port: u16) -> std::io::Result<quorate_client::BoxedIo> {
         let links =
             Links { gate: Gate::default(), reach: Arc::clone(&self.reach), host: self.nodes + self.id };
-        quorate_client::Connector::connect(&links, &node_name(node), PORTS[0].0).await
+        quorate_client::Connector::connect(&links, &node_name(node), port).await
     }
 
     fn connect_to(

@@ -30,6 +30,8 @@ use crate::interpose;
 use crate::seed::Rng;
 use reachability::Reach;
 
+pub(crate) const KAFKA_PORT: u16 = 9092;
+
 /// How long a tick is. Messages and timers are no finer.
 pub(crate) const TICK: Duration = Duration::from_millis(1);
 /// A node whose disk has less than this left admits nothing.

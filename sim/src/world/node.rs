@@ -67,6 +67,8 @@ pub(crate) struct NodeHost {
     program: Cell<Versions>,
     /// The backup that its next lives are given, to found a cluster with.
     pub(crate) backup: RefCell<Option<Vec<Bytes>>>,
+    /// Whether its next lives serve Kafka clients.
+    pub(crate) has_kafka: Cell<bool>,
     /// The backups that it writes from its next start on.
     pub(crate) scheduled_backups: RefCell<Option<Schedule>>,
     /// What this life runs on.
@@ -106,6 +108,7 @@ impl NodeHost {
             lives: Cell::new(0),
             program: Cell::new(options.program),
             backup: RefCell::default(),
+            has_kafka: Cell::new(false),
             scheduled_backups: RefCell::default(),
             runtime: Cell::new(None),
             phase: RefCell::new(Phase::Down),
@@ -352,6 +355,7 @@ impl NodeHost {
 
     async fn run(&self, config: Config, parts: Components, stop: &Notify) -> Result<(), Ended> {
         let node = Node::start(config.clone(), parts.clone()).await.map_err(|e| Ended::before_it_ran(&e))?;
+        let _kafka = quorate_kafka::Gateway::start(&node, Default::default());
         *self.shard.borrow_mut() =
             Some((node.replica(0), node.service().clone(), tokio::runtime::Handle::current()));
         *self.phase.borrow_mut() = Phase::Running;
@@ -393,6 +397,15 @@ impl NodeHost {
             peer_addr: format!("0.0.0.0:{peers}"),
             http_addr: "0.0.0.0:7402".into(),
             insecure: true,
+            kafka: quorate_node::config::KafkaListeners {
+                addrs: self
+                    .has_kafka
+                    .get()
+                    .then(|| format!("0.0.0.0:{}", super::KAFKA_PORT))
+                    .into_iter()
+                    .collect(),
+                advertised: Vec::new(),
+            },
             bootstrap: (0..members).map(listed).collect(),
             join: (0..members).filter(|_| self.id >= members).map(|id| listed(id).1).collect(),
             advertise_peer_addr: (self.id >= members).then(|| listed(self.id).1),

@@ -5,7 +5,7 @@ use libtest_mimic::Trial;
 
 use crate::child::{sim, sim_ok, slow_test, test};
 
-pub const DRILLS: [(&str, &[&str]); 24] = [
+pub const DRILLS: [(&str, &[&str]); 25] = [
     ("neighbours", &["request-budget-shared"]),
     ("amqp", &["confirm-before-commit", "commit-in-parts", "dead-letter-stays"]),
     ("conservation", &["blocked-copy-dropped", "heir-ignored", "stopped-binding-skipped"]),
@@ -34,6 +34,16 @@ pub const DRILLS: [(&str, &[&str]); 24] = [
             "relay-overtakes-definition",
             "backup-without-pause",
             "partition-starved",
+        ],
+    ),
+    (
+        "kafka",
+        &[
+            "fetch-past-stable",
+            "append-after-resolve",
+            "stale-generation-commits",
+            "aborted-record-supersedes",
+            "decision-during-backup",
         ],
     ),
     ("shard-loss", &["lost-numbers-reused"]),

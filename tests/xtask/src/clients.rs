@@ -10,6 +10,7 @@ const PYTHON: &str = "client/python";
 const TYPESCRIPT: &str = "client/typescript";
 pub const CONFORMANCE: &str = "tests/conformance";
 pub const AMQP: &str = "tests/amqp";
+pub const KAFKA: &str = "tests/kafka";
 pub const CHAOS: &str = "tests/chaos";
 pub const OVERLOAD: &str = "tests/overload";
 pub const KUBERNETES: &str = "tests/kubernetes";
@@ -17,13 +18,15 @@ pub const KUBERNETES: &str = "tests/kubernetes";
 const CRATES: &str = "-p quorate-simpoint -p quorate-terms -p quorate-proto -p quorate-tls -p quorate-client";
 
 pub fn lint() -> bool {
-    let folders = [PYTHON, TYPESCRIPT, AMQP, CHAOS, OVERLOAD, KUBERNETES, "tests/release", "docs"];
+    let folders = [PYTHON, TYPESCRIPT, AMQP, KAFKA, CHAOS, OVERLOAD, KUBERNETES, "tests/release", "docs"];
     !folders.map(|folder| check(folder, "lint")).contains(&false)
 }
 
 /// Needs [`build`].
 pub fn test() -> bool {
-    ![PYTHON, TYPESCRIPT, CONFORMANCE, AMQP, CHAOS].map(|folder| check(folder, "test")).contains(&false)
+    ![PYTHON, TYPESCRIPT, CONFORMANCE, AMQP, KAFKA, CHAOS]
+        .map(|folder| check(folder, "test"))
+        .contains(&false)
 }
 
 pub fn packages() -> bool {

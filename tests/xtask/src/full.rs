@@ -11,13 +11,14 @@ use crate::{clients, fuzz, lint, tools};
 
 type Step = (&'static str, fn() -> bool);
 
-const STEPS: [Step; 15] = [
+const STEPS: [Step; 16] = [
     ("lints", lint::everything_else),
     ("benchmarks", benchmarks),
     ("site", || clients::check("docs", "site")),
     ("product", || ignored(PRODUCT)),
     ("conformance", || clients::build() && clients::check(clients::CONFORMANCE, "full")),
     ("amqp", || clients::build() && clients::check(clients::AMQP, "full")),
+    ("kafka", || clients::build() && clients::check(clients::KAFKA, "full")),
     ("chaos", || clients::build() && clients::check(clients::CHAOS, "full")),
     ("overload", || clients::build() && clients::check(clients::OVERLOAD, "test")),
     ("kubernetes", || clients::build() && clients::check(clients::KUBERNETES, "test")),

@@ -59,7 +59,7 @@ pub struct Args {
     /// Enable TLS and authentication. An administrator's token is written to the data directory
     #[arg(long)]
     secure: bool,
-    /// IP address for clients, HTTP and AMQP, such as 0.0.0.0 in a container. An address beyond loopback
+    /// IP address for clients, HTTP, AMQP and Kafka, such as 0.0.0.0 in a container. An address beyond loopback
     /// needs --secure or --insecure. Certificates cover localhost and this address, so with --secure give the
     /// one that clients use
     #[arg(long, value_name = "IP", default_value_t = LOOPBACK, value_parser = ip)]
@@ -73,6 +73,9 @@ pub struct Args {
     /// Serve AMQP 0-9-1 on the first node, on port 5672 unless another is given. Log in as guest/guest
     #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "5672", value_parser = clap::value_parser!(u16).range(1..))]
     amqp: Option<u16>,
+    /// Serve Kafka clients, on one port for each node from 9092 or the given one. 0 chooses free ports
+    #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "9092", value_parser = clap::value_parser!(u16).range(..65_500))]
+    kafka: Option<u16>,
 }
 
 fn ip(text: &str) -> Result<IpAddr, &'static str> {
@@ -162,7 +165,7 @@ pub async fn run(args: Args) -> Result<(), Failure> {
     let ports = ports(&args, &mut parts).await?;
     let mut configs = configs(&args, &ports, &dir);
     configs.iter_mut().for_each(|config| fit_descriptors(config, args.nodes.into()));
-    configs[0].amqp_addr = args.amqp.map(|port| SocketAddr::new(args.listen, port).to_string());
+    add_gateways(&args, &mut configs);
     let secured = args.secure.then(|| secure(&dir, &parts)).transpose()?;
     for config in &mut configs {
         secured.as_ref().map_or(Ok(()), |secured| secured.apply(config, args.host()))?;
@@ -177,6 +180,8 @@ pub async fn run(args: Args) -> Result<(), Failure> {
         nodes = starting => nodes.map_err(|e| dev_not_started(&e))?,
     };
     let amqp = Amqp::start(&nodes[0], "dev", &quorate_amqp::Config::default());
+    let kafka =
+        Vec::from_iter(nodes.iter().filter_map(|it| quorate_kafka::Gateway::start(it, Default::default())));
     let mut leadership = nodes[0].shard().leadership.clone();
     // The value is released inside: kept, it would block everybody who reads the leadership.
     let led = async { leadership.wait_for(|l| l.leader.is_some()).await.is_ok() };
@@ -201,6 +206,7 @@ pub async fn run(args: Args) -> Result<(), Failure> {
             note(&format!("console and HTTP API at {scheme}://{}/", health[0]));
             let login = if secured.is_some() { "amqps://USER:TOKEN" } else { "amqp://guest:guest" };
             args.amqp.inspect(|port| note(&format!("AMQP at {login}@{}/", local(*port))));
+            kafka.first().inspect(|first| note(&format!("Kafka at {}", first.addr())));
             build_info::warn_if_unoptimised();
             stop.asked().await;
         }
@@ -208,6 +214,14 @@ pub async fn run(args: Args) -> Result<(), Failure> {
     amqp.stop().await;
     futures::future::join_all(nodes.into_iter().map(Node::shutdown)).await;
     Ok(())
+}
+
+fn add_gateways(args: &Args, configs: &mut [Config]) {
+    configs[0].amqp_addr = args.amqp.map(|port| SocketAddr::new(args.listen, port).to_string());
+    for (nth, config) in (0..).zip(configs) {
+        let port = args.kafka.map(|first| if first == 0 { 0 } else { first + nth });
+        config.kafka.addrs.extend(port.map(|port| SocketAddr::new(args.listen, port).to_string()));
+    }
 }
 
 fn secure(dir: &Path, parts: &Components) -> Result<Secured, Failure> {
@@ -254,6 +268,10 @@ fn dev_not_started(e: &StartError) -> Failure {
         StartError::Listen { what: "AMQP", .. } => Failure::new(
             e.to_string(),
             "choose another port with --amqp PORT, or stop the broker that uses this one",
+        ),
+        StartError::Listen { what: "Kafka", .. } => Failure::new(
+            e.to_string(),
+            "choose other ports with --kafka PORT, or stop the broker that uses this one",
         ),
         StartError::Listen { addr, what, source } => Failure::new(
             format!("cannot listen on {addr} for {what}: {source}"),

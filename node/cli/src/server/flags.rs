@@ -60,6 +60,23 @@ pub struct Args {
     /// Maximum number of AMQP connections. Each also counts as up to two client connections [default: 1024]
     #[arg(long, value_name = "N")]
     amqp_connections_max: Option<String>,
+    /// Listen addresses (host:port, separated by commas) for Kafka clients, with the TLS settings of
+    /// --client-addr. Set it on every node [default: none]
+    #[arg(long, value_name = "ADDRS")]
+    kafka_addr: Option<String>,
+    /// Addresses that Kafka clients use to reach this node, one for each of --kafka-addr
+    /// [default: the listen addresses]
+    #[arg(long, value_name = "ADDRS")]
+    advertise_kafka_addr: Option<String>,
+    /// Namespace of Kafka clients whose SASL user name does not start with NAMESPACE: [default: default]
+    #[arg(long, value_name = "NAME")]
+    kafka_namespace: Option<String>,
+    /// Partitions of a Kafka topic that is created without a count [default: 1]
+    #[arg(long, value_name = "N")]
+    kafka_partitions: Option<String>,
+    /// Whether Kafka clients create missing topics by using them: true or false [default: true]
+    #[arg(long, value_name = "BOOL")]
+    kafka_auto_create: Option<String>,
     /// Address (host:port) that clients use to reach this node, if it differs from the listen address, as in
     /// a container or behind a load balancer
     #[arg(long, value_name = "ADDR")]
@@ -257,6 +274,11 @@ impl Args {
             ("amqp-addr", &self.amqp_addr),
             ("amqp-policy", &self.amqp_policy),
             ("amqp-connections-max", &self.amqp_connections_max),
+            ("kafka-addr", &self.kafka_addr),
+            ("advertise-kafka-addr", &self.advertise_kafka_addr),
+            ("kafka-namespace", &self.kafka_namespace),
+            ("kafka-partitions", &self.kafka_partitions),
+            ("kafka-auto-create", &self.kafka_auto_create),
             ("advertise-client-addr", &self.advertise_client_addr),
             ("advertise-peer-addr", &self.advertise_peer_addr),
             ("peer-fallback-host", &self.peer_fallback_host),

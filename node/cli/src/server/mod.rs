@@ -6,6 +6,7 @@ mod fallback;
 mod flags;
 mod http;
 mod jwks;
+mod kafka;
 mod log;
 mod outputs;
 mod recent;

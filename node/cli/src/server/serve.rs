@@ -42,6 +42,7 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     let mut config = settings.config().map_err(wrong)?;
     settings.threads().map_err(wrong)?;
     let mut amqp = settings.amqp().map_err(|e| wrong(e.into()))?;
+    let kafka = settings.kafka().map_err(|e| wrong(e.into()))?;
     let transport = settings.transport().map_err(|e| wrong(e.into()))?;
     // openraft's first histogram computes 26 MB of tables. That takes as long as opening the log.
     let tables = async { drop(base2histogram::Histogram::<()>::new()) };
@@ -82,7 +83,7 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     let recent = Arc::new(Recent { settings: settings.print() });
     let _watchdog = systemd::watchdog();
     let ended = loop {
-        let ended = serve(&config, &parts, &amqp, recent.clone(), &stop).await?;
+        let ended = serve(&config, &parts, (&amqp, &kafka), recent.clone(), &stop).await?;
         let Err(Fatal::Recovers { .. }) = &ended else { break ended };
         once_let_go(|| quorate_node::offline::recover(&config, &parts)).await?;
         tracing::warn!("{name} is now the only member, recovered from its own log");
@@ -105,7 +106,7 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
 async fn serve(
     config: &Config,
     parts: &Components,
-    amqp: &quorate_amqp::Config,
+    (amqp, kafka): (&quorate_amqp::Config, &quorate_kafka::Config),
     recent: Arc<Recent>,
     stop: &NodeStop,
 ) -> Result<Result<(), Fatal>, Failure> {
@@ -116,6 +117,7 @@ async fn serve(
     };
     node.service().runs_in(recent);
     let amqp = Amqp::start(&node, &config.name, amqp);
+    let _kafka = quorate_kafka::Gateway::start(&node, kafka.clone());
     print_line(&format!("ready {} serves clients on {}", config.name, node.client_addr()))?;
     systemd::ready();
     let ended = tokio::select! {

@@ -14,7 +14,7 @@ use quorate_tls::Identity;
 const FIRST_TOKEN_BYTES_MIN: usize = 32;
 
 /// Every setting, in the order that `--print-config` shows them.
-pub(crate) const KEYS: [&str; 56] = [
+pub(crate) const KEYS: [&str; 61] = [
     "name",
     "data-dir",
     "client-addr",
@@ -27,6 +27,11 @@ pub(crate) const KEYS: [&str; 56] = [
     "amqp-addr",
     "amqp-policy",
     "amqp-connections-max",
+    "kafka-addr",
+    "advertise-kafka-addr",
+    "kafka-namespace",
+    "kafka-partitions",
+    "kafka-auto-create",
     "advertise-client-addr",
     "advertise-peer-addr",
     "peer-fallback-host",
@@ -159,6 +164,7 @@ impl Settings {
         if let Some(addr) = text("http-addr") {
             config.http_addr = addr.into();
         }
+        config.kafka = self.kafka_listeners();
         config.amqp_addr = text("amqp-addr").filter(|addr| !addr.is_empty()).map(str::to_owned);
         config.http = self.http()?;
         config.advertise_client_addr = text("advertise-client-addr").map(str::to_owned);
@@ -336,6 +342,9 @@ fn default(key: &str) -> Option<String> {
         "shards-per-node" => Some(config.sharding.shards_per_node.to_string()),
         "catalogue-max-age" => Some("0".into()),
         "amqp-connections-max" => Some(quorate_amqp::limits::CONNECTIONS_DEFAULT.to_string()),
+        "kafka-namespace" => Some("default".into()),
+        "kafka-partitions" => Some("1".into()),
+        "kafka-auto-create" => Some("true".into()),
         "threads" => Some("0".into()),
         "backup-every" => Some("1h".into()),
         "backup-keep" => Some("24".into()),

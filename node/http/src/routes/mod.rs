@@ -6,6 +6,7 @@ mod consumers;
 mod exchanges;
 mod explain;
 mod find;
+mod kafka;
 mod kv;
 mod messages;
 mod namespaces;
@@ -40,6 +41,7 @@ pub const ALL: &[&[Route]] = &[
     exchanges::ROUTES,
     explain::ROUTES,
     find::ROUTES,
+    kafka::ROUTES,
     kv::ROUTES,
     messages::ROUTES,
     namespaces::ROUTES,

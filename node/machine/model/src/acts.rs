@@ -90,5 +90,6 @@ fn what(op: &Op) -> Option<(Act, String, String)> {
         | Op::GiveNodeIds(_)
         | Op::RaiseVersion(_)
         | Op::BeginEpoch(_) => return None,
+        Op::CreateLog(_) | Op::UpdateLog(_) | Op::Append(_) | Op::Mark(_) | Op::TrimLog(_) => return None,
     })
 }

@@ -13,6 +13,7 @@
 //! [`naive::Naive`] models one shard without partitions. It knows no namespace `name@k`, and fails the
 //! comparison on `PartitionQueue`, `Relay` and `TrimRelayed`. Placement, relays and definitions have their
 //! own model in the machine's `tests/suite/partitions/model.rs`, which in turn has no leases or timers.
+//! Likewise, log queues have theirs in `tests/suite/logs/model.rs`.
 
 mod access;
 mod acts;

@@ -91,8 +91,15 @@ impl Naive {
                 Ok(Reply::Done)
             }
             Op::GiveNodeIds(command) => self.give_node_ids(command.above, command.count),
-            Op::PartitionQueue(_) | Op::Relay(_) | Op::TrimRelayed(_) => {
-                self.wrong.get_or_insert_with(|| format!("{} is left to the model of partitions", op.name()));
+            Op::PartitionQueue(_)
+            | Op::Relay(_)
+            | Op::TrimRelayed(_)
+            | Op::CreateLog(_)
+            | Op::UpdateLog(_)
+            | Op::Append(_)
+            | Op::Mark(_)
+            | Op::TrimLog(_) => {
+                self.wrong.get_or_insert_with(|| format!("{} is left to another model", op.name()));
                 Err(invalid("partitions"))
             }
             Op::RaiseVersion(command) => {

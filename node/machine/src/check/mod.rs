@@ -3,6 +3,7 @@
 
 mod kv;
 mod lanes;
+mod log;
 mod messages;
 mod namespaces;
 mod options;
@@ -32,6 +33,7 @@ pub fn check(store: &impl Read) -> Result<(), String> {
     let mut view = View::read(store)?;
     for (id, queue) in view.queues.clone() {
         messages::check(store, &mut view, id, &queue)?;
+        log::check(store, &mut view, id, &queue)?;
         for sub in queue.subs {
             subs::check(store, &mut view, SubId { queue: id, sub })?;
         }
@@ -119,6 +121,12 @@ fn is_left_over(store: &impl Read, view: &View, table: Table, key: &[u8]) -> Res
                 fields.u64().map_err(failed)?;
                 let deleted = !view.queues.contains_key(&fields.queue().map_err(failed)?);
                 return Ok(past || deleted);
+            }
+            Some(due @ (Due::Compaction | Due::Appender)) => {
+                if due == Due::Appender {
+                    fields.u64().map_err(failed)?;
+                }
+                return Ok(!view.queues.contains_key(&fields.queue().map_err(failed)?));
             }
             _ => {}
         }

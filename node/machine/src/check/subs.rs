@@ -49,7 +49,8 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(),
     super::options::check_tenants(store, view, (id, &sub), &runs)?;
     if sub.unseen_from != 0 {
         let looking = store.get(&key::looking(id)).map_err(failed)?.is_some();
-        ensure(looking, || format!("{id:?} has messages left to scan, but no scan is scheduled"))?;
+        let waits = view.queues[&id.queue].stable_end() < view.queues[&id.queue].next_position;
+        ensure(looking || waits, || format!("{id:?} has messages left to scan, but no scan is scheduled"))?;
     }
     for run in runs {
         let index = runs::index(id, &run, sub.is_total());

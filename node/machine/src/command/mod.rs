@@ -13,6 +13,7 @@ mod catalogue;
 mod consumer;
 mod declare;
 mod forward;
+mod log;
 mod message;
 mod namespace;
 mod partition;
@@ -36,6 +37,10 @@ pub use catalogue::{
 };
 pub use consumer::{Attach, Away, Credit, Detach, Outcome, Settle, SettleRange};
 pub use forward::{Forward, ForwardOn};
+pub use log::{
+    Append, Compaction, CreateLog, LogConfig, LogSettings, Mark, Marker, Sequence, TrimLog, UNLIMITED_COUNT,
+    UpdateLog,
+};
 pub use message::{Action, Reschedule, Selector, Unpark};
 pub use namespace::{IDEMPOTENCY_PREFIX, PutNamespace, Quotas};
 pub use partition::{
@@ -57,7 +62,7 @@ pub use transact::{
     Cancel, Condition, LeaseRange, PublishTo, Put, Report, Require, RequireLengthBelow, RequireTail,
     RequireVersion, SCHEDULE_PREFIX, SettleLease, TakeParked, Transact,
 };
-pub use user::{ApiToken, Caller, Grant, Permission, PutUser, Resource, Subject, User};
+pub use user::{ApiToken, Caller, Grant, Permission, PutUser, Resource, Scram, Subject, User};
 
 /// One entry of the log. Read it with [`crate::versions::read`]: its messages may be stored behind it.
 #[derive(Clone, PartialEq, prost::Message)]

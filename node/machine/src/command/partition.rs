@@ -158,12 +158,15 @@ pub struct Definition {
     /// The subscriptions that this change created, updated or deleted.
     #[prost(string, repeated, tag = "9")]
     pub changed_subs: Vec<String>,
-    /// This change updated `queue`.
-    #[prost(bool, tag = "10")]
-    pub changes_queue: bool,
+    /// The definition before this change, with only those subscriptions. Absent if nothing has changed.
+    #[prost(message, optional, boxed, tag = "10")]
+    pub before: Option<Box<Definition>>,
     /// If it is returned to partition 0: the number of the outdated definition that it answers.
     #[prost(uint64, tag = "11")]
     pub answers: u64,
+    /// Set if it is a log queue.
+    #[prost(message, optional, tag = "12")]
+    pub log: Option<super::LogSettings>,
 }
 
 /// A subscription in a [`Definition`].
@@ -203,6 +206,8 @@ impl Op {
             Op::PartitionQueue(one) => (&one.create.namespace, &one.create.name),
             Op::DeclareQueue(one) => (&one.create.namespace, &one.create.name),
             Op::UpdateQueue(one) => (&one.namespace, &one.name),
+            Op::CreateLog(one) => (&one.namespace, &one.name),
+            Op::UpdateLog(one) => (&one.namespace, &one.name),
             Op::RenewQueue(one) => (&one.namespace, &one.name),
             Op::DeleteQueue(one) => (&one.namespace, &one.name),
             Op::RemoveQueue(one) => (&one.namespace, &one.name),
@@ -224,6 +229,7 @@ impl Op {
         Some(match self {
             Op::DeclareQueue(one) => &mut one.create.namespace,
             Op::UpdateQueue(one) => &mut one.namespace,
+            Op::UpdateLog(one) => &mut one.namespace,
             Op::RenewQueue(one) => &mut one.namespace,
             Op::DeleteQueue(one) => &mut one.namespace,
             Op::RemoveQueue(one) => &mut one.namespace,

@@ -17,8 +17,8 @@ use super::*;
 use crate::acts::{self, AuditEvent};
 use crate::error::{Done, Stop};
 use crate::reply::{
-    Attached, PositionRun, ProducerOpened, QueueCreated, Refusal, Reply, Settled, SubCreated, Transacted,
-    Unparked,
+    Appended, Attached, PositionRun, ProducerOpened, QueueCreated, Refusal, Reply, Settled, SubCreated,
+    Transacted, Unparked,
 };
 use crate::store::{Read, Store};
 use crate::tx::Tx;
@@ -39,7 +39,6 @@ operations! {
         audit: acts::on_queue(Act::CreateQueue, &c.namespace, &c.name),
         access: Access::Queue(Manage, &c.name),
     }
-
     /// Deletes a queue and its messages.
     2 DeleteQueue {
         reply: () = Reply::Done => (),
@@ -50,7 +49,6 @@ operations! {
         audit: acts::on_queue(Act::DeleteQueue, &c.namespace, &c.name),
         access: Access::Queue(Manage, &c.name),
     }
-
     /// Opens or resumes a producer session, fencing its previous holder.
     3 OpenProducer {
         reply: ProducerOpened = Reply::ProducerOpened(opened) => opened,
@@ -61,7 +59,6 @@ operations! {
         audit: None,
         access: Access::Namespace(Permission::Publish),
     }
-
     /// Ends a producer session.
     4 CloseProducer {
         reply: () = Reply::Done => (),
@@ -72,7 +69,6 @@ operations! {
         audit: None,
         access: Access::Session,
     }
-
     /// Appends messages to a queue.
     5 Publish {
         reply: Vec<PositionRun> = Reply::Published { positions } | Reply::Relaying { positions, .. } => positions,
@@ -83,7 +79,6 @@ operations! {
         audit: None,
         access: Access::Messages(c),
     }
-
     /// Opens or resumes a consumer session.
     6 Attach {
         reply: Attached = Reply::Attached(attached) => attached,
@@ -94,7 +89,6 @@ operations! {
         audit: None,
         access: Access::Queue(Consume, &c.queue),
     }
-
     /// Replaces a consumer's credit.
     7 Credit {
         reply: () = Reply::Done => (),
@@ -105,7 +99,6 @@ operations! {
         audit: None,
         access: Access::Session,
     }
-
     /// Ends a consumer session and releases its leases.
     8 Detach {
         reply: () = Reply::Done => (),
@@ -116,7 +109,6 @@ operations! {
         audit: None,
         access: Access::Session,
     }
-
     /// Acknowledges, returns or extends leases.
     9 Settle {
         reply: Settled = Reply::Settled(settled) => settled,
@@ -127,7 +119,6 @@ operations! {
         audit: None,
         access: Access::Session,
     }
-
     /// Advances time: expires leases, readies retries, ends idle sessions.
     10 Tick {
         validate: Ok(()),
@@ -137,7 +128,6 @@ operations! {
         audit: None,
         access: Access::ClusterAdmin,
     }
-
     /// Allocates ids for new members.
     11 GiveNodeIds {
         validate: Ok(()),
@@ -147,7 +137,6 @@ operations! {
         audit: None,
         access: Access::ClusterAdmin,
     }
-
     /// Changes a queue's settings.
     12 UpdateQueue {
         reply: u64 = Reply::Updated { revision } => revision,
@@ -158,7 +147,6 @@ operations! {
         audit: acts::on_queue(Act::UpdateQueue, &c.namespace, &c.name),
         access: Access::Queue(Manage, &c.name),
     }
-
     /// Removes the messages of a queue that are not leased.
     13 Purge {
         reply: () = Reply::Done => (),
@@ -169,7 +157,6 @@ operations! {
         audit: acts::on_queue(Act::PurgeQueue, &c.namespace, &c.name),
         access: Access::Queue(Manage, &c.name),
     }
-
     /// Adds a subscription to a queue.
     14 CreateSub {
         reply: SubCreated = Reply::SubCreated { settings, created } => SubCreated { settings, created },
@@ -180,7 +167,6 @@ operations! {
         audit: acts::on_sub(Act::CreateSubscription, &c.namespace, &c.queue, &c.name),
         access: Access::Queue(Manage, &c.queue),
     }
-
     /// Changes a subscription's settings.
     15 UpdateSub {
         reply: u64 = Reply::Updated { revision } => revision,
@@ -191,7 +177,6 @@ operations! {
         audit: acts::on_sub(Act::UpdateSubscription, &c.namespace, &c.queue, &c.name),
         access: Access::Queue(Manage, &c.queue),
     }
-
     /// Deletes a subscription and its progress.
     16 DeleteSub {
         reply: () = Reply::Done => (),
@@ -202,7 +187,6 @@ operations! {
         audit: acts::on_sub(Act::DeleteSubscription, &c.namespace, &c.queue, &c.name),
         access: Access::Queue(Manage, &c.queue),
     }
-
     /// Pauses or resumes a subscription.
     17 Pause {
         reply: () = Reply::Done => (),
@@ -213,7 +197,6 @@ operations! {
         audit: acts::pause(c),
         access: Access::Queue(Manage, &c.queue),
     }
-
     /// Moves a subscription to another position.
     18 Seek {
         reply: u64 = Reply::Sought { position } => position,
@@ -224,7 +207,6 @@ operations! {
         audit: acts::on_sub(Act::SeekSubscription, &c.namespace, &c.queue, &c.name),
         access: Access::Queue(Manage, &c.queue),
     }
-
     /// Cancels a delayed message, or changes its delivery time.
     19 Reschedule {
         reply: () = Reply::Done => (),
@@ -235,7 +217,6 @@ operations! {
         audit: acts::on_queue(Act::RescheduleMessage, &c.namespace, &c.queue),
         access: Access::Queue(Manage, &c.queue),
     }
-
     /// Redrives or discards parked messages.
     20 Unpark {
         reply: Unparked = Reply::Unparked { messages, job } => Unparked { messages, job },
@@ -246,7 +227,6 @@ operations! {
         audit: acts::unpark(c),
         access: Access::Queue(Redrive, &c.queue),
     }
-
     /// Settles, publishes and writes keys, all or nothing.
     21 Transact {
         reply: Transacted = Reply::Transacted(done) => done,
@@ -257,7 +237,6 @@ operations! {
         audit: acts::schedule(c),
         access: Access::Transaction(c),
     }
-
     /// Raises the active format version.
     22 RaiseVersion {
         validate: Ok(()),
@@ -267,7 +246,6 @@ operations! {
         audit: None,
         access: Access::ClusterAdmin,
     }
-
     /// Creates, changes or deletes a user.
     23 PutUser {
         reply: u64 = Reply::Updated { revision } => revision,
@@ -278,7 +256,6 @@ operations! {
         audit: acts::put_user(c),
         access: Access::User(&c.name),
     }
-
     /// Creates, changes or deletes a namespace.
     24 PutNamespace {
         reply: u64 = Reply::Updated { revision } => revision,
@@ -289,7 +266,6 @@ operations! {
         audit: acts::put_namespace(c),
         access: Access::ClusterAdmin,
     }
-
     /// Records an administrative action that is not an operation itself.
     25 RecordAudit {
         reply: () = Reply::Done => (),
@@ -300,7 +276,6 @@ operations! {
         audit: Some((c.act(), "", c.subject.clone())),
         access: Access::ClusterAdmin,
     }
-
     /// Starts a new epoch after data was lost.
     26 BeginEpoch {
         validate: Ok(()),
@@ -380,7 +355,6 @@ operations! {
         audit: acts::on_sub(Act::UpdateSubscription, &c.namespace, &c.queue, &c.name),
         access: Access::Queue(Manage, &c.queue),
     }
-
     /// Replaces the catalogue's list of nodes and shards.
     34 PutLayout {
         reply: u64 = Reply::Updated { revision } => revision,
@@ -391,7 +365,6 @@ operations! {
         audit: None,
         access: Access::ClusterAdmin,
     }
-
     /// Creates a namespace in a data shard.
     35 PlaceNamespace {
         reply: u64 = Reply::Updated { revision } => revision,
@@ -402,7 +375,6 @@ operations! {
         audit: Some((Act::CreateNamespace, "", c.name.clone())),
         access: Access::ClusterAdmin,
     }
-
     /// Completes or abandons the deletion of a namespace in a data shard.
     36 ClosePlacement {
         validate: validate::close_placement(c),
@@ -412,7 +384,6 @@ operations! {
         audit: None,
         access: Access::ClusterAdmin,
     }
-
     /// Updates a copy of the catalogue.
     37 SyncCatalogue {
         validate: validate::sync_catalogue(c),
@@ -422,7 +393,6 @@ operations! {
         audit: None,
         access: Access::ClusterAdmin,
     }
-
     /// Creates a partitioned queue, or raises the number of a queue's partitions.
     38 PartitionQueue {
         validate: validate::partition_queue(c),
@@ -436,7 +406,6 @@ operations! {
         ),
         access: Access::Queue(Manage, &c.create.name),
     }
-
     /// Takes messages or definitions from another partition.
     39 Relay {
         validate: validate::relay(c),
@@ -446,7 +415,6 @@ operations! {
         audit: None,
         access: Access::ClusterAdmin,
     }
-
     /// Deletes what other partitions have taken.
     40 TrimRelayed {
         validate: validate::trim_relayed(c),
@@ -455,5 +423,55 @@ operations! {
         weight: SMALL * c.numbers.len() as u64,
         audit: None,
         access: Access::ClusterAdmin,
+    }
+    /// Creates a log queue.
+    41 CreateLog {
+        reply: () = Reply::Done => (),
+        validate: validate::create_log(c),
+        precheck: Ok(()),
+        apply: ops::create_log(tx, &c),
+        weight: INCREMENTAL,
+        audit: acts::on_queue(Act::CreateQueue, &c.namespace, &c.name),
+        access: Access::Queue(Manage, &c.name),
+    }
+    /// Changes a log queue's settings.
+    42 UpdateLog {
+        reply: () = Reply::Done => (),
+        validate: validate::update_log(c),
+        precheck: Ok(()),
+        apply: ops::update_log(tx, &c),
+        weight: INCREMENTAL,
+        audit: acts::on_queue(Act::UpdateQueue, &c.namespace, &c.name),
+        access: Access::Queue(Manage, &c.name),
+    }
+    /// Appends a batch to one partition.
+    43 Append {
+        reply: Appended = Reply::Appended(appended) => appended,
+        validate: validate::append(c),
+        precheck: Ok(()),
+        apply: ops::append_batch(tx, &c),
+        weight: weight::append(c),
+        audit: None,
+        access: Access::Queue(Permission::Publish, &c.queue),
+    }
+    /// Begins or resolves a transaction in one partition.
+    44 Mark {
+        reply: () = Reply::Done => (),
+        validate: validate::mark(c),
+        precheck: Ok(()),
+        apply: ops::mark(tx, &c),
+        weight: INCREMENTAL / 2,
+        audit: None,
+        access: Access::Queue(Manage, &c.queue),
+    }
+    /// Deletes the start of a log queue. The reply is its first offset.
+    45 TrimLog {
+        reply: u64 = Reply::Sought { position } => position,
+        validate: validate::queue(&c.namespace, "queue", &c.queue),
+        precheck: Ok(()),
+        apply: ops::trim_log(tx, &c),
+        weight: INCREMENTAL,
+        audit: acts::on_queue(Act::PurgeQueue, &c.namespace, &c.queue),
+        access: Access::Queue(Manage, &c.queue),
     }
 }

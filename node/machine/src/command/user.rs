@@ -33,6 +33,36 @@ pub struct User {
     /// What the user may do; nothing else.
     #[prost(message, repeated, tag = "3")]
     pub grants: Vec<Grant>,
+    /// For Kafka's SASL/SCRAM, at most one for each hash. Since version 6.
+    #[prost(message, repeated, tag = "4")]
+    pub scram: Vec<Scram>,
+}
+
+/// What verifies a SCRAM login (RFC 5802).
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[prost(skip_debug)]
+pub struct Scram {
+    /// Of its SHA-2 hash: 256 or 512.
+    #[prost(uint32, tag = "1")]
+    pub bits: u32,
+    /// Of PBKDF2.
+    #[prost(uint32, tag = "2")]
+    pub iterations: u32,
+    /// Of PBKDF2.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub salt: Bytes,
+    /// Verifies the client's proof.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub stored_key: Bytes,
+    /// Signs the server's answer.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub server_key: Bytes,
+}
+
+impl fmt::Debug for Scram {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Scram").field("bits", &self.bits).finish_non_exhaustive()
+    }
 }
 
 /// A secret that a program shows instead of a password.
@@ -169,7 +199,7 @@ impl User {
 
 impl fmt::Debug for User {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { password, tokens, grants } = self;
+        let Self { password, tokens, grants, scram: _ } = self;
         let has_password = !password.is_empty();
         f.debug_struct("User")
             .field("has_password", &has_password)

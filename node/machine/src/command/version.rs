@@ -54,6 +54,8 @@ impl Op {
                 "a second shard"
             }
             Op::PartitionQueue(_) | Op::Relay(_) | Op::TrimRelayed(_) => "a partitioned queue",
+            Op::CreateLog(_) | Op::UpdateLog(_) | Op::Append(_) | Op::Mark(_) | Op::TrimLog(_) => "Kafka",
+            Op::PutUser(one) if one.user.as_ref().is_some_and(|user| !user.scram.is_empty()) => "SCRAM",
             Op::PutNamespace(one) if one.name.contains('@') => "a partition",
             Op::Transact(one) if !one.routes.is_empty() || !one.exchange_routes.is_empty() => "a partition",
             Op::SetSubOptions(_) => "a rate limit, a concurrency limit or keeping statuses",

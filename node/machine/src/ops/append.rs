@@ -28,7 +28,7 @@ use crate::tables::hash::{hash_of, id_of, lane_of};
 use crate::tables::row::{self, Link};
 use crate::tables::{EventKind, QueueId, key};
 use crate::tx::Tx;
-use crate::{ids, shared};
+use crate::{ids, log, shared};
 
 /// Messages for a queue: their encoded lengths, their bytes back to back, and what there is in any of them.
 #[derive(Clone, Copy)]
@@ -82,7 +82,10 @@ impl<'a> Messages<'a> {
             let problem = "priorities are not enabled in the queue's settings";
             return Err(Refusal::Invalid { field: "priority", problem: problem.into() }.into());
         }
-        let keys_only = tx.queue(queue)?.settings.retain.latest_per_key;
+        let row = tx.queue(queue)?;
+        // Compaction leaves a copy without a key alone, which is better than blocking its outbox.
+        let is_compacted = !self.is_copy && row.log.is_some_and(|log| log.compaction.is_some());
+        let keys_only = row.settings.retain.latest_per_key || is_compacted;
         if keys_only && self.each().any(|message| message.key.is_empty()) {
             let problem = "required, because the queue retains the latest message per key";
             return Err(Refusal::Invalid { field: "key", problem: problem.into() }.into());
@@ -211,8 +214,10 @@ impl Plan<'_> {
         }
         let Messages { lengths, bytes, attributes, .. } = messages;
         let (mut positions, mut superseded, mut at, mut offset) = (Vec::new(), Vec::new(), 0, 0);
-        let have_rows =
-            attributes & (IDENTIFIED | EXPIRES) != 0 || tx.queue(queue)?.settings.retain.latest_per_key;
+        let row = tx.queue(queue)?;
+        let have_rows = attributes & (IDENTIFIED | EXPIRES) != 0
+            || row.settings.retain.latest_per_key
+            || row.log.is_some();
         let longest = if have_rows { CHUNK_MESSAGES_WITH_ROWS_MAX } else { PUBLISH_MESSAGES_MAX };
         while at < lengths.len() {
             if let Some(position) = known.get(at).copied().flatten() {
@@ -293,6 +298,7 @@ pub(super) fn write<S: Store>(
         note_expiry(tx, id, time_ms, first, count)?;
     }
     let superseded = retain::note_latest(tx, id, &chunk)?;
+    log::note(tx, id, &chunk)?;
     look_at_new(tx, id, &chunk, bytes)?;
     Ok((first_position, superseded))
 }

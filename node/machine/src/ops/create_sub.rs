@@ -97,10 +97,11 @@ pub(super) fn begin_to_look<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(
 /// The position that a start means.
 pub(super) fn position_of<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, start: &Start) -> Result<u64, Stop> {
     let next = tx.queue(queue)?.next_position;
-    let first = chunk::from(&tx.rows, queue, 0)?.map_or(next, |chunk| chunk.first);
+    let trimmed_to = tx.queue(queue)?.log.map_or(0, |log| log.start.min(next));
+    let first = chunk::from(&tx.rows, queue, 0)?.map_or(next, |chunk| chunk.first).max(trimmed_to);
     let position = match StartKind::try_from(start.kind) {
         Ok(StartKind::Unspecified | StartKind::Earliest) => first,
-        Ok(StartKind::Latest) => next,
+        Ok(StartKind::Latest) => tx.queue(queue)?.stable_end().max(first),
         Ok(StartKind::Position) => start.at,
         Ok(StartKind::Time) => {
             lookup::has_come(start.at, tx.now_ms)?;

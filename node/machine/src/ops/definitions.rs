@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use quorate_terms::partitions;
 
 use crate::command::{
-    CreateQueue, CreateSub, Definition, DeleteQueue, Op, Pause, SetSubOptions, Start, SubDefinition,
-    UpdateQueue, UpdateSub,
+    CreateQueue, CreateSub, Definition, DeleteQueue, Op, Pause, SetSubOptions, Settings, Start,
+    SubDefinition, UpdateQueue, UpdateSub,
 };
 use crate::error::Stop;
 use crate::names::Name;
@@ -24,6 +24,7 @@ pub(super) fn of<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, name: &str) -> Resul
     let Some(row) = tx.find_queue(id)? else { return Ok(found) };
     (found.partitions, found.queue) = (row.partitions(), row.settings);
     found.origin = row.origin().unwrap_or(0);
+    found.log = if row.log.is_some() { super::log_settings(&tx.rows, id)? } else { None };
     for (name, sub) in lookup::subs(&tx.rows, id)? {
         let Forwarding { rules, owner, .. } = row::get(&tx.rows, &key::forward(sub))?.unwrap_or_default();
         found.subs.push(SubDefinition {
@@ -87,15 +88,20 @@ pub(super) fn adopt<S: Store>(
         (own < Some(wanted.partitions), lookup::find_queue(&tx.rows, space, Name::queue("name", &name)?)?);
     // A restored partition can have an earlier queue or subscription of the same name. What never changes in
     // one shows that it has been deleted since.
+    let routes = found.map(|id| routes::of(&tx.rows, id)).transpose()?.unwrap_or_default();
     if let Some(id) = found {
+        let restored_at = tx.numbers_from()?;
         let row = tx.queue(id)?;
-        let differs = row.settings.retain.latest_per_key != wanted.queue.retain.latest_per_key;
-        if !is_wanted || (differs && row.origin() < Some(wanted.origin)) {
+        let has_new_messages = row.bytes_published > 0 && row.next_position > restored_at;
+        let differs = row.settings.retain.latest_per_key != wanted.queue.retain.latest_per_key
+            || row.log.is_some() != wanted.log.is_some();
+        if !is_wanted || (differs && !has_new_messages && row.origin() < Some(wanted.origin)) {
             run(tx, namespace, DeleteQueue { namespace: plain.into(), name: name.clone() })?;
             found = None;
         } else if differs {
-            // Partition 0 is the restored one, so nobody has deleted these messages.
+            // Nobody has deleted these messages.
             wanted.queue.retain = row.settings.retain;
+            wanted.log = super::log_settings(&tx.rows, id)?;
         }
     }
     if !is_wanted {
@@ -103,13 +109,17 @@ pub(super) fn adopt<S: Store>(
     }
     let main =
         wanted.subs.iter().find(|sub| sub.name == Name::DEFAULT.as_str()).or_else(|| wanted.subs.first());
-    let settings = main.ok_or(Refusal::LastSubscription)?.settings;
+    let of_log = wanted.log.as_ref().map(|_| Settings::default());
+    let settings = main.map(|sub| sub.settings).or(of_log).ok_or(Refusal::LastSubscription)?;
     if found.is_none() {
         let (namespace, name, queue) = (namespace.into(), name.clone(), wanted.queue);
         super::create_queue(tx, &CreateQueue { namespace, name, settings, queue, ..CreateQueue::default() })?;
     }
     let (id, _) = lookup::whole_queue(&tx.rows, namespace, &name)?;
     set_partitions(tx, id, (namespace, &name), (wanted.partitions, wanted.origin))?;
+    if let Some(settings) = &wanted.log {
+        super::log_queue::configure(tx, id, settings)?;
+    }
     let mut old = of(tx, id, &name)?.subs;
     let identity =
         |sub: &SubDefinition| (sub.name.clone(), sub.settings.order, sub.settings.per_key_inflight);
@@ -125,7 +135,7 @@ pub(super) fn adopt<S: Store>(
         adopt_sub(tx, (namespace, &name), sub, exists)?;
     }
     // Last, because a change of retention deletes what no subscription needs.
-    let (plain, queue, routes) = (plain.into(), wanted.queue, routes::of(&tx.rows, id)?);
+    let (plain, queue) = (plain.into(), wanted.queue);
     run(tx, namespace, UpdateQueue { namespace: plain, name, queue, routes, revision: 0 })
 }
 

@@ -18,14 +18,14 @@ use crate::tx::Tx;
 pub(crate) fn delete_sub<S: Store>(tx: &mut Tx<'_, S>, command: &DeleteSub) -> Done {
     let queue = lookup::queue(&tx.rows, &command.namespace, &command.queue)?;
     let id = lookup::sub(&tx.rows, queue, &command.name)?;
-    if tx.queue(queue)?.subs.len() == 1 {
+    if tx.queue(queue)?.subs.len() == 1 && tx.queue(queue)?.log.is_none() {
         return Err(Refusal::LastSubscription.into());
     }
     remove(tx, id, Name::or_default("name", &command.name)?)?;
     Ok(Reply::Done)
 }
 
-/// A caller that removes a queue's last subscription has to add another.
+/// A caller that removes the last subscription of an ordinary queue has to add another.
 pub(super) fn remove<S: Store>(tx: &mut Tx<'_, S>, id: SubId, name: Name<'_>) -> Result<(), Stop> {
     let queue = id.queue;
     tx.rows.delete(&key::sub_name(queue, name))?;

@@ -38,7 +38,7 @@ fn of_queues() -> impl Iterator<Item = Table> {
         .chain(OF_SUBS)
         .chain([Table::Latest, Table::LatestIn, Table::Trace, Table::Forward])
         .chain(OF_OPTIONS)
-        .chain([Table::Relayed])
+        .chain([Table::Relayed, Table::Log])
 }
 
 pub(super) fn sweep<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {

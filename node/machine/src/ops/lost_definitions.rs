@@ -9,13 +9,13 @@ use quorate_terms::partitions::split;
 
 use super::definitions;
 use super::partition_queue::{send, send_to};
-use crate::command::{Definition, Order, Start};
+use crate::command::{Definition, LogConfig, LogSettings, Order, Start, SubDefinition};
 use crate::error::Stop;
 use crate::limits::SUBSCRIPTIONS_MAX;
-use crate::lookup;
 use crate::names::Name;
 use crate::store::Store;
 use crate::tx::Tx;
+use crate::{lookup, settings};
 
 /// Takes the definition with this number in the partition `namespace`.
 pub(super) fn take<S: Store>(
@@ -34,13 +34,12 @@ pub(super) fn take<S: Store>(
         // After a later change, the partition answers again.
         Some((id, row)) if at == Some(0) && sent.answers == row.defined && sent.known > row.known => {
             let (own, known) = (definitions::of(tx, id, &name)?, sent.known);
-            let mut merged = Definition { origin: own.origin, ..union(sent, &own) };
-            // This cannot change, and the queue may have new messages.
-            if merged.queue.retain.latest_per_key != own.queue.retain.latest_per_key {
-                merged.queue.retain = own.queue.retain;
+            // The highest origin lets it replace a queue of another kind.
+            definitions::adopt(tx, namespace, Definition { origin: u64::MAX, ..union(sent, &own) })?;
+            let (id, _) = lookup::whole_queue(&tx.rows, namespace, &name)?;
+            if let Some(new) = &mut tx.queue(id)?.partitioning {
+                (new.origin, new.known, new.defined) = (id.queue, known, row.defined);
             }
-            definitions::adopt(tx, namespace, merged)?;
-            tx.queue(id)?.partitioning.iter_mut().for_each(|row| row.known = known);
             let all = definitions::of(tx, id, &name)?;
             let targets_end = all.partitions.max(all.key_partitions);
             send(tx, (space, plain), all, targets_end)
@@ -67,16 +66,52 @@ pub(super) fn take<S: Store>(
     }
 }
 
-/// A partition's own definition, with only what the user has just changed in partition 0.
+/// Copies the fields that a change has changed.
+macro_rules! take_changed {
+    ($own:expr, $before:expr, $after:expr; $($($field:ident).+),*) => {$(
+        if $before.$($field).+ != $after.$($field).+ {
+            $own.$($field).+ = $after.$($field).+.clone();
+        }
+    )*};
+}
+
+/// A partition's own definition, with only what the user has just changed in partition 0. A change that does
+/// not fit the newer settings is dropped.
 fn apply_change(mut own: Definition, mut sent: Definition) -> Definition {
+    let Some(before) = sent.before.take() else {
+        return Definition { origin: sent.origin, ..union(own, &sent) };
+    };
     for old in own.subs.extract_if(.., |sub| sent.changed_subs.contains(&sub.name)) {
-        // A subscription that is created again keeps its backlog.
-        sent.subs.iter_mut().filter(|sub| sub.name == old.name).for_each(|sub| sub.start = Start::default());
+        let Some(new) = sent.subs.iter_mut().find(|sub| sub.name == old.name) else { continue };
+        *new = match before.subs.iter().find(|sub| sub.name == old.name) {
+            Some(before) => changed_sub(old, before, new),
+            // One that is created again keeps its backlog.
+            None => SubDefinition { start: Start::default(), ..new.clone() },
+        };
     }
-    if sent.changes_queue && sent.queue.retain.latest_per_key == own.queue.retain.latest_per_key {
-        own.queue = sent.queue;
+    let mut queue = own.queue;
+    take_changed!(queue, before.queue, sent.queue; ttl_ms, priorities, max_length, max_bytes, on_full, trace_bytes);
+    take_changed!(queue, before.queue, sent.queue; retain.until_done, retain.for_ms, retain.bytes, retain.count);
+    if let (Some(log), Some(before), Some(after)) = (&mut own.log, &before.log, &sent.log) {
+        take_changed!(log, before, after; retention_ms, retention_bytes, compaction);
+        let is_changed =
+            |config: &&LogConfig| before.configs.contains(config) != after.configs.contains(config);
+        let changed = Vec::from_iter(before.configs.iter().chain(&after.configs).filter(is_changed));
+        log.configs.retain(|config| changed.iter().all(|other| other.name != config.name));
+        log.configs.extend(after.configs.iter().filter(is_changed).cloned());
     }
+    queue.retain = own.log.as_ref().map_or(queue.retain, LogSettings::retain);
+    own.queue = settings::resolve_queue(&queue).unwrap_or(own.queue);
     Definition { origin: sent.origin, ..union(own, &sent) }
+}
+
+fn changed_sub(mut own: SubDefinition, before: &SubDefinition, after: &SubDefinition) -> SubDefinition {
+    let mut new = own.settings;
+    take_changed!(new, before.settings, after.settings; lease_ms, backoff_first_ms, backoff_last_ms, jitter_percent);
+    take_changed!(new, before.settings, after.settings; max_attempts, on_exhausted, auto_ack, max_lag, on_lag, max_deaths);
+    own.settings = settings::resolve(&new).unwrap_or(own.settings);
+    take_changed!(own, before, after; filter, forward, owner, options, is_paused);
+    own
 }
 
 /// The newer definition, with the subscriptions that only the other has: they may hold messages too.

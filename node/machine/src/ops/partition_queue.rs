@@ -19,7 +19,7 @@ use crate::tx::Tx;
 use crate::versions::OUTBOXES;
 
 pub(crate) fn partition_queue<S: Store>(tx: &mut Tx<'_, S>, command: &PartitionQueue) -> Done {
-    let PartitionQueue { ref create, partitions, raises, remaps_keys, lacks_partitions } = *command;
+    let PartitionQueue { ref create, partitions, raises, .. } = *command;
     tx.whole(|tx| {
         let reply = if raises { Reply::Done } else { create_queue(tx, create)? };
         let (id, before) = lookup::whole_queue(&tx.rows, &create.namespace, &create.name)?;
@@ -32,28 +32,33 @@ pub(crate) fn partition_queue<S: Store>(tx: &mut Tx<'_, S>, command: &PartitionQ
             Reply::Done if before != partitions => check_raise(tx, id, before, command)?,
             _ => {}
         }
-        let row = tx.namespace(id.namespace)?;
-        let keys_before = if row.partitioned_queues == 0 { 0 } else { row.key_partitions };
-        // The same number with `remaps_keys` lets a queue take over the local keys.
-        if keys_before == 0 || remaps_keys && (before == keys_before || before == partitions) {
-            row.key_partitions = partitions;
-        }
-        let targets_end =
-            if row.key_partitions == keys_before { partitions } else { partitions.max(keys_before) };
-        definitions::set_partitions(
-            tx,
-            id,
-            (&bind(&create.namespace, 0), &create.name),
-            (partitions, id.queue),
-        )?;
-        let definition = definitions::of(tx, id, &create.name)?;
-        check(tx, id, &definition)?;
-        if lacks_partitions {
-            return Err(Refusal::TooFewPartitions(partitions).into());
-        }
-        send(tx, (id.namespace, &create.namespace), definition, targets_end)?;
+        set_count(tx, command, (id, before))?;
         Ok(reply)
     })
+}
+
+/// Gives a queue that had `before` partitions those of the command, and sends them its definition.
+pub(super) fn set_count<S: Store>(
+    tx: &mut Tx<'_, S>,
+    command: &PartitionQueue,
+    (id, before): (QueueId, u32),
+) -> Result<(), Stop> {
+    let PartitionQueue { ref create, partitions, remaps_keys, lacks_partitions, .. } = *command;
+    let row = tx.namespace(id.namespace)?;
+    let keys_before = if row.partitioned_queues == 0 { 0 } else { row.key_partitions };
+    // The same number with `remaps_keys` lets a queue take over the local keys.
+    if keys_before == 0 || remaps_keys && (before == keys_before || before == partitions) {
+        row.key_partitions = partitions;
+    }
+    let targets_end =
+        if row.key_partitions == keys_before { partitions } else { partitions.max(keys_before) };
+    definitions::set_partitions(tx, id, (&bind(&create.namespace, 0), &create.name), (partitions, id.queue))?;
+    let definition = definitions::of(tx, id, &create.name)?;
+    check(tx, id, &definition)?;
+    if lacks_partitions {
+        return Err(Refusal::TooFewPartitions(partitions).into());
+    }
+    send(tx, (id.namespace, &create.namespace), definition, targets_end)
 }
 
 fn check_raise<S: Store>(
@@ -92,7 +97,7 @@ pub(super) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
         *own = bind(own, 0);
     }
     tx.whole(|tx| {
-        let before = definitions::of(tx, id, &name)?;
+        let mut before = definitions::of(tx, id, &name)?;
         let reply = op.apply(tx)?;
         let mut after = definitions::of(tx, id, &name)?;
         if after.partitions > 0 {
@@ -101,13 +106,14 @@ pub(super) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
         if after != before {
             let is_new = |name: &String| before.subs.iter().all(|old| old.name != *name);
             after.subs.iter_mut().filter(|sub| is_new(&sub.name)).for_each(|sub| sub.start = start);
-            after.changes_queue = after.queue != before.queue;
             let differing = |one: &Definition, other: &Definition| {
                 Vec::from_iter(
                     one.subs.iter().filter(|sub| !other.subs.contains(sub)).map(|sub| sub.name.clone()),
                 )
             };
             after.changed_subs = [differing(&before, &after), differing(&after, &before)].concat();
+            before.subs.retain(|sub| after.changed_subs.contains(&sub.name));
+            after.before = Some(before.into());
             send(tx, (id.namespace, &namespace), after, partitions)?;
         }
         Ok(reply)

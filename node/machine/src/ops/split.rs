@@ -46,7 +46,7 @@ pub(super) fn homes<S: Store>(
         return Ok(None);
     };
     let rotates = matches!(tx.placing, Placing::Rotating | Placing::Passing);
-    if tx.placing == Placing::Arrived
+    if matches!(tx.placing, Placing::Arrived | Placing::Chosen)
         || !rotates && messages.attributes & (KEYED | IDENTIFIED | ASSIGNED) == 0
     {
         return Ok(None);

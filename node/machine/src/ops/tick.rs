@@ -110,6 +110,8 @@ fn carry_out<S: Store>(
         Some(Due::Refill) => {
             limits::refill(tx, row).map(|(sub, tenant)| Some(Part::of_sub(sub, tenant, tenant + 1)))
         }
+        Some(Due::Compaction) => crate::log::compact::run(tx, row).map(|()| Some(Part::single(0))),
+        Some(Due::Appender) => super::log_append::expire(tx, row).map(|()| Some(Part::single(0))),
         Some(Due::Kv) => put::expire(tx, row).map(|()| Some(Part::single(0))),
         Some(Due::Retain) => {
             let queue = Fields::of(row).queue()?;

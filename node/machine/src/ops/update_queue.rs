@@ -23,6 +23,11 @@ pub(crate) fn update_queue<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateQueue) 
     }
     let before = tx.queue(id)?.settings;
     settings::check_retain(&before.retain, &queue.retain)?;
+    if before.retain != queue.retain && tx.queue(id)?.log.is_some() {
+        let problem = "a Kafka topic's retention follows its configuration; change retention.ms or \
+                       retention.bytes with a Kafka client";
+        return Err(Refusal::Invalid { field: "retain", problem: problem.into() }.into());
+    }
     let has_other_routes = routes::set(tx, id, (&command.namespace, &command.name), &command.routes)?;
     if before.retain != queue.retain {
         // What has left must not come back because the new bounds would keep it.

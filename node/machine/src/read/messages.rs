@@ -7,6 +7,7 @@ use super::numbers::numbers_from;
 use super::rows::queue_row;
 use crate::command::{Start, StartKind};
 use crate::limits::{PEEK_ROWS_MAX, READ_BYTES_MAX};
+use crate::log::Hidden;
 use crate::lookup;
 use crate::reply::Refusal;
 use crate::store::{Read, StoreError};
@@ -44,7 +45,7 @@ pub struct Page {
     pub from: u64,
     /// Where to go on; at `end` there is nothing yet.
     pub next: u64,
-    /// Of the next message that is published.
+    /// Of the next message that is published, or of the first that belongs to an open Kafka transaction.
     pub end: u64,
 }
 
@@ -62,10 +63,12 @@ pub fn messages(
     let id = lookup::queue(store, namespace, queue)?;
     let row = queue_row(store, id)?;
     let end = row.next_position;
-    let first = chunk::from(store, id, 0)?.map_or(end, |chunk| chunk.first);
+    let trimmed_to = row.log.map_or(0, |log| log.start.min(end));
+    let first = chunk::from(store, id, 0)?.map_or(end, |chunk| chunk.first).max(trimmed_to);
+    let stable = row.stable_end().max(first);
     let from = match StartKind::try_from(start.kind) {
         Ok(StartKind::Unspecified | StartKind::Earliest) => first,
-        Ok(StartKind::Latest) => end,
+        Ok(StartKind::Latest) => stable,
         Ok(StartKind::Position) => start.at.max(1),
         Ok(StartKind::Time) => {
             lookup::has_come(start.at, now_ms(store)?)?;
@@ -92,16 +95,18 @@ pub fn messages(
     }
     // Where only the latest of each key are retained, what is gone was superseded, unless another bound took
     // it or its queue was deleted.
-    let removed_to = row.passed_to.max(row.former_last + 1);
-    let missing_end = if row.settings.retain.latest_per_key { removed_to } else { u64::MAX };
+    let removed_to = row.passed_to.max(row.former_last + 1).max(trimmed_to);
+    let (is_log, end) = (row.log.is_some(), stable.max(from));
+    let missing_end = if row.settings.retain.latest_per_key || is_log { removed_to } else { u64::MAX };
     let page = Page { queue: id.queue, messages: Vec::new(), missing: Vec::new(), from, next: from, end };
     let mut filling = Filling { page, missing_end, skipped: row.skipped, count, bytes: 0, superseded: 0 };
+    filling.skip_to(trimmed_to.max(from));
     while filling.page.next < end && (filling.page.messages.len() as u64) < count {
         let at = filling.page.next;
-        let chunk = chunk::at_or_after(store, id, at)?;
+        let chunk = chunk::at_or_after(store, id, at)?.filter(|chunk| chunk.first < end);
         filling.skip_to(chunk.as_ref().map_or(end, |chunk| chunk.first));
         if let Some(chunk) = chunk
-            && !filling.add(store, id, &chunk)?
+            && !filling.add(store, id, &chunk, &Hidden::of(store, id, is_log, &chunk)?)?
         {
             break;
         }
@@ -134,11 +139,17 @@ impl Filling {
     }
 
     /// Adds what is left of a chunk. False if not all of it fits.
-    fn add(&mut self, store: &impl Read, id: QueueId, chunk: &Chunk) -> Result<bool, StoreError> {
+    fn add(
+        &mut self,
+        store: &impl Read,
+        id: QueueId,
+        chunk: &Chunk,
+        hidden: &Hidden,
+    ) -> Result<bool, StoreError> {
         let mut body = None;
         while self.page.next < chunk.end() {
             let position = self.page.next;
-            if retain::is_superseded(store, id, chunk, position)? {
+            if hidden.contains(position) || retain::is_superseded(store, id, chunk, position)? {
                 self.superseded += 1;
                 if self.superseded > PEEK_ROWS_MAX {
                     return Ok(false);

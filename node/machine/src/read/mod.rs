@@ -11,6 +11,7 @@ mod held;
 mod kv;
 mod leases;
 mod limited;
+mod log;
 mod messages;
 mod namespaces;
 mod numbers;
@@ -37,6 +38,9 @@ pub use explain::{Obstacle, explain};
 pub use held::{Held, held, holder};
 pub use kv::{KvEntry, kv, kv_keys};
 pub use leases::{Leased, lease_messages, lease_part};
+pub use log::{
+    AppenderInfo, LogBounds, LogInfo, Records, Stretch, Wanted, appenders, log, logs, offset_at, records,
+};
 pub use messages::{Page, Stored, messages};
 pub use namespaces::{NamespaceInfo, namespace, namespaces};
 pub use numbers::numbers_after_loss;

@@ -42,23 +42,29 @@ pub(crate) fn unneeded<S: Store>(
     queue: QueueId,
     chunk: &Chunk,
 ) -> Result<bool, StoreError> {
-    if retain::keeps(tx, queue, chunk)? {
-        return Ok(false);
-    }
+    Ok(!retain::keeps(tx, queue, chunk)? && !is_needed(tx, queue, chunk)?)
+}
+
+/// Whether some subscription is not done with every message of the chunk.
+pub(crate) fn is_needed<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    chunk: &Chunk,
+) -> Result<bool, StoreError> {
     // Who needed one before is likely to need this one, too: mostly one subscription is behind the others.
     if let Some(last) = tx.last_needed_by(queue)
         && needs(tx, last, chunk)?
     {
-        return Ok(false);
+        return Ok(true);
     }
     for at in 0..tx.queue(queue)?.subs.len() {
         let sub = SubId { queue, sub: tx.queue(queue)?.subs[at] };
         if needs(tx, sub, chunk)? {
             tx.needed_by(sub);
-            return Ok(false);
+            return Ok(true);
         }
     }
-    Ok(true)
+    Ok(false)
 }
 
 /// Whether a subscription is not done with every message of the chunk. It may be gone.
@@ -77,6 +83,7 @@ pub(crate) fn delete<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: &Chunk
     let Some(row) = tx.rows.get(&key)? else { return Ok(()) };
     tx.rows.remove(&key, &row)?;
     retain::forget_latest(tx, queue, chunk)?;
+    crate::log::forget(tx, queue, chunk)?;
     forget_with(tx, queue, chunk)
 }
 

@@ -32,7 +32,8 @@ pub(crate) fn is_beyond(queue: &Queue, chunk: &Chunk, time_ms: u64) -> bool {
     let messages_after = queue.published_from(chunk.end());
     let bytes_to_end = chunk.bytes_before().saturating_add(chunk.bytes(chunk.first, chunk.end()));
     let bytes_after = queue.bytes_published.saturating_sub(bytes_to_end);
-    retain.count != 0 && messages_after >= retain.count
+    queue.log.is_some_and(|log| chunk.end() <= log.start)
+        || retain.count != 0 && messages_after >= retain.count
         || retain.bytes != 0 && bytes_after >= retain.bytes
         || retain.for_ms != 0 && too_old_ms(queue, chunk) <= time_ms
 }

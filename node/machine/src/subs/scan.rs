@@ -14,13 +14,14 @@ use super::lanes;
 use super::retain;
 use super::runs::{self, Run, State};
 use crate::command::{Filter, Order};
+use crate::log::Hidden;
 use crate::message::{DELAYED, EXPIRES, KEYED, Message, PRIORITISED};
 use crate::store::{Read, Store, StoreError};
 use crate::tables::chunk::{self, Chunk};
 use crate::tables::row::{self, Sub};
 use crate::tables::{LaneId, QueueId, SubId, key};
 use crate::tx::Tx;
-use crate::versions::BATCHED;
+use crate::versions::{BATCHED, OUTBOXES};
 use crate::work::Kind;
 
 /// What a new lane counts for besides its lookup. It is written only at the end of the entry.
@@ -41,10 +42,15 @@ pub(crate) fn look_at_new<S: Store>(
     chunk: &Chunk,
     body: &Bytes,
 ) -> Result<(), StoreError> {
+    let is_undecided = tx.queue(queue)?.stable_end() < chunk.end();
     for at in 0..tx.queue(queue)?.subs.len() {
         let id = SubId { queue, sub: tx.queue(queue)?.subs[at] };
         tx.touch(id);
         let sub = tx.sub(id)?;
+        if is_undecided && sub.unseen_from == 0 {
+            // The end of the transaction schedules the scan.
+            sub.unseen_from = chunk.first;
+        }
         if sub.unseen_from != 0 {
             // It will come by; until then they are in no figure.
             sub.bytes_done += chunk.bytes(chunk.first, chunk.end());
@@ -230,6 +236,8 @@ pub(crate) fn catch_up<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(u64, 
     tx.touch(id);
     let first = tx.sub(id)?.unseen_from;
     let mut from = first;
+    // Earlier versions have no logs, and count this read later.
+    let stable = if tx.version >= OUTBOXES { tx.queue(id.queue)?.stable_end() } else { u64::MAX };
     while from == first || !tx.is_full() {
         let chunk = chunk::at_or_after(&tx.rows, id.queue, from)?;
         let Some(chunk) = chunk else {
@@ -239,6 +247,10 @@ pub(crate) fn catch_up<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(u64, 
             tx.rows.delete(&key::looking(id))?;
             return Ok((first, tail));
         };
+        if stable < chunk.end() {
+            tx.rows.delete(&key::looking(id))?;
+            break;
+        }
         skip(tx, id, from, chunk.first)?;
         from = look_at_part(tx, id, &chunk, from.max(chunk.first))?;
         if from == tx.queue(id.queue)?.next_position {
@@ -258,9 +270,15 @@ fn look_at_part<S: Store>(
     from: u64,
 ) -> Result<u64, StoreError> {
     let seen = is_seen(tx.sub(id)?, chunk, false);
-    let room = if seen || chunk.has_key_hashes() { tx.room_in(id)? } else { chunk.count() };
+    let is_log = tx.loaded_queue(id.queue).is_some_and(|queue| queue.log.is_some());
+    let hidden = Hidden::of(&tx.rows, id.queue, is_log, chunk)?;
+    let room =
+        if seen || chunk.has_key_hashes() || !hidden.is_empty() { tx.room_in(id)? } else { chunk.count() };
     let to = chunk.end().min(from + room);
-    let superseded = retain::superseded(&tx.rows, id.queue, chunk, (from, to))?;
+    let superseded = match hidden.is_empty() {
+        true => retain::superseded(&tx.rows, id.queue, chunk, (from, to))?,
+        false => (from..to).filter(|position| hidden.contains(*position)).collect(),
+    };
     let sub = tx.sub(id)?;
     sub.bytes_done = sub.bytes_done.saturating_sub(chunk.bytes(from, to));
     sub.unseen_from = to;

@@ -268,7 +268,12 @@ impl Chunk {
 
     /// The encoded message at `position`, a slice of the body row.
     pub(crate) fn message(&self, body: &Bytes, position: u64) -> Result<Bytes, StoreError> {
-        let (from, to) = (self.offset(position), self.offset(position.saturating_add(1)));
+        self.stretch(body, position, position.saturating_add(1))
+    }
+
+    /// The same for the messages `from..to`.
+    pub(crate) fn stretch(&self, body: &Bytes, from: u64, to: u64) -> Result<Bytes, StoreError> {
+        let (from, to) = (self.offset(from), self.offset(to));
         if from > to || to > body.len() {
             return Err(self.too_short());
         }

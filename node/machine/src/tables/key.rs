@@ -2,6 +2,7 @@
 
 mod catalogue;
 mod deadline;
+mod log;
 mod options;
 mod outbox;
 mod ready;
@@ -18,6 +19,7 @@ use crate::store::StoreError;
 
 pub(crate) use catalogue::*;
 pub(crate) use deadline::*;
+pub(crate) use log::*;
 pub(crate) use options::*;
 pub(crate) use outbox::*;
 pub(crate) use ready::*;

@@ -14,6 +14,7 @@ pub(crate) mod hash;
 pub mod key;
 pub(crate) mod lane_page;
 mod limits;
+mod log;
 mod namespace;
 mod outbox;
 mod receipt;
@@ -72,7 +73,8 @@ pub enum Table {
     /// key of the run, for an idle producer (3) or a job (6) its id, for an expiry (5) namespace, queue and
     /// first position, for the oldest batch that is retained for a time (7) namespace and queue, for a key of
     /// the KV (8) namespace and key, for an unused queue (9) namespace and queue, for an outbox (10) its id
-    /// and key, for a status (11) or a bucket (12) its key.
+    /// and key, for a status (11) or a bucket (12) its key, for compaction (13) namespace and queue, for an
+    /// idle producer of `Append` (14) namespace, queue and its id.
     /// No value, but for an expiry: how many messages (u32), and of how many
     /// that was carried out already, if of some (u32).
     Deadline = 12,
@@ -226,4 +228,7 @@ pub enum Table {
     /// Key: namespace, queue or 0, source partition (u32), cargo (1 byte), 1 if for exchanges (1 byte).
     /// Value: `row::Relayed`.
     Relayed = 66,
+    /// What log queues know besides, and the producers of `Append` in any queue. Key: namespace, queue, kind
+    /// (1 byte), and more as `key::LogRow` describes.
+    Log = 67,
 }

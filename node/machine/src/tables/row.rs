@@ -12,6 +12,8 @@ use crate::tables::Key;
 pub(crate) use super::consumer::Consumer;
 pub(crate) use super::forward::{Class, Forwarding, Target, Unsent};
 pub(crate) use super::limits::{Bucket, Limits, Tenant};
+pub use super::log::LogBounds;
+pub(crate) use super::log::{AppendedBatch, Appender, Log, LogChunk};
 pub(crate) use super::namespace::{Ends, Namespace, Namespaces};
 pub(crate) use super::outbox::{Link, Outbox, Pin, Staged, StagedMessage};
 pub(crate) use super::receipt::{Receipt, ReceiptPage};
@@ -175,6 +177,9 @@ pub(crate) struct Queue {
     pub status_sets_used: u32,
     #[prost(message, optional, tag = "29")]
     pub partitioning: Option<Partitioning>,
+    /// Set if it is a log queue.
+    #[prost(message, optional, tag = "30")]
+    pub log: Option<Log>,
 }
 
 /// Positions that were left out.

@@ -7,6 +7,7 @@
 mod catalogue;
 mod content;
 mod field;
+mod log;
 mod messages;
 mod partition;
 mod sub_options;
@@ -18,6 +19,7 @@ pub(crate) use catalogue::{close_placement, layout, place_namespace, sync_catalo
 pub use content::admit;
 pub(crate) use content::deliver_at;
 pub(crate) use field::{queue, sub};
+pub(crate) use log::{append, create_log, mark, update_log};
 pub(crate) use messages::{publish, settle};
 pub(crate) use partition::{partition_queue, relay, trim_relayed};
 pub(crate) use sub_options::set_sub_options;

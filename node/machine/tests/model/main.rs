@@ -440,8 +440,9 @@ fn generated_command_sequences_cover_every_listed_edge_case() {
         .filter(|(case, times)| *times < if subs::GOES_ON.contains(case) { 3 } else { 20 })
         .collect();
     assert!(rare.is_empty(), "{rare:?} of {tally:#?}");
-    // These need several shards. `suite/partitions/random.rs` draws them for its own model.
-    let elsewhere = ["PartitionQueue", "Relay", "TrimRelayed"];
+    // `suite/partitions/` and `suite/logs/` draw these for their own models.
+    let elsewhere =
+        ["PartitionQueue", "Relay", "TrimRelayed", "CreateLog", "UpdateLog", "Append", "Mark", "TrimLog"];
     let is_drawn = |name: &&str| tally.contains_key(name) || elsewhere.contains(name);
     let missing: Vec<_> = Op::ALL.iter().filter(|(_, name)| !is_drawn(name)).collect();
     assert!(

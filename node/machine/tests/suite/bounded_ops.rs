@@ -236,6 +236,18 @@ fn no_operation_on_partitions_touches_more_rows_than_the_entry_limit() {
     assert!(ON_PARTITIONS.iter().all(|op| met.contains(op)));
 }
 
+const ON_LOGS: [&str; 5] = ["CreateLog", "UpdateLog", "Append", "Mark", "TrimLog"];
+
+#[test]
+fn no_operation_on_logs_touches_more_rows_than_the_entry_limit() {
+    let mut met = BTreeSet::new();
+    crate::logs::apply_largest(|op, rows| {
+        assert!(rows <= ROWS_MAX, "{op}: {rows} rows");
+        met.insert(op);
+    });
+    assert!(ON_LOGS.iter().all(|op| met.contains(op)));
+}
+
 /// These change a few rows of their own, whatever the queues hold. What follows from them is left to ticks.
 const FEW_ROWS: [&str; 18] = [
     "PutLayout",
@@ -263,7 +275,7 @@ fn every_operation_has_a_worst_case_test_or_touches_few_rows() {
     let cases = cases(&world(4096, 0)).into_iter().map(|(_, op)| op).chain([Op::Tick(Tick {})]);
     // See `exchanges.rs`.
     let with_bindings = ["Bind", "RemoveExchange", "RemoveQueue"];
-    let elsewhere = with_bindings.into_iter().chain(ON_PARTITIONS);
+    let elsewhere = with_bindings.into_iter().chain(ON_PARTITIONS).chain(ON_LOGS);
     let known: BTreeSet<&str> = cases.map(|op| op.name()).chain(FEW_ROWS).chain(elsewhere).collect();
     let missing: Vec<_> = Op::ALL.iter().filter(|(_, name)| !known.contains(name)).collect();
     assert!(

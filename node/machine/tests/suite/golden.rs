@@ -140,7 +140,7 @@ fn user() -> Op {
         grant("default", Resource::Subject, "a.>", Permission::Publish),
         grant("default", Resource::Key, "k*", Permission::Peek),
     ];
-    let user = Some(User { password: "$argon2id$".into(), tokens: vec![token], grants });
+    let user = Some(User { password: "$argon2id$".into(), tokens: vec![token], grants, scram: Vec::new() });
     Op::PutUser(PutUser { name: "ada".into(), revision: 0, user })
 }
 
@@ -425,7 +425,7 @@ fn entries_and_resulting_rows_match_the_golden_files() {
         let tables: std::collections::BTreeSet<u8> = store.rows().map(|(key, _)| key[0]).collect();
         assert_eq!(
             tables,
-            (1..=43 + u8::from(version >= 2) + 4 * u8::from(version >= 5) + 18 * u8::from(version >= 6))
+            (1..=43 + u8::from(version >= 2) + 4 * u8::from(version >= 5) + 19 * u8::from(version >= 6))
                 .collect(),
             "a row in every table"
         );
@@ -456,4 +456,5 @@ fn entries_of_version_6() -> impl Iterator<Item = Vec<Op>> {
         .chain(crate::status::everything_new(1_000).into_iter().map(|op| vec![op]))
         .chain([crate::catalogue::everything_new()])
         .chain([vec![crate::partitions::add_partition(1)], crate::partitions::everything_new()])
+        .chain([crate::logs::everything_new()])
 }

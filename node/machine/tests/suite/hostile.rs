@@ -138,7 +138,13 @@ fn valid() -> Vec<Op> {
 
 fn newer() -> Vec<Op> {
     let statuses = crate::status::everything_new(1);
-    [statuses, crate::exchanges::everything_new(), partitions::everything_new()].concat()
+    [
+        statuses,
+        crate::exchanges::everything_new(),
+        partitions::everything_new(),
+        crate::logs::everything_new(),
+    ]
+    .concat()
 }
 
 /// What clients do not work with, but run the cluster.

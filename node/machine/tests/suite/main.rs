@@ -25,6 +25,7 @@ mod keyed_order;
 mod kv_quotas;
 mod limits;
 mod lockstep;
+mod logs;
 mod namespaces;
 mod outbox;
 mod outbox_classes;

@@ -146,6 +146,16 @@ impl Directory {
         }
     }
 
+    /// Calls the Kafka gateway of another node.
+    pub async fn call_gateway(
+        &self,
+        addr: &str,
+        call: bytes::Bytes,
+        timeout: Duration,
+    ) -> Result<bytes::Bytes, String> {
+        self.0.gateway_links.gateway(addr, self.cluster_id(), call, timeout).await
+    }
+
     /// The leader that a local replica follows.
     fn followed(&self, shard: &Shard) -> Option<Host> {
         let quorate_raft::Member { id, peer } = shard.other_leader()?;

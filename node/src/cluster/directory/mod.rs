@@ -71,6 +71,7 @@ struct Inner {
     links: Links,
     /// For relays between partitions, which must not delay reports.
     relay_links: Links,
+    gateway_links: Links,
     /// The node's identity in shard 0, which is its identity in the cluster.
     me: OnceLock<Me>,
     replicas: RwLock<BTreeMap<ShardId, Shard>>,
@@ -100,6 +101,7 @@ impl Directory {
         Self(Arc::new(Inner {
             links: Links::new(setup.transport.clone()),
             relay_links: Links::new(setup.transport.clone()),
+            gateway_links: Links::new(setup.transport.clone()),
             setup,
             me: OnceLock::new(),
             replicas: RwLock::default(),

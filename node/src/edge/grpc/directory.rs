@@ -103,6 +103,17 @@ impl Rpc for Api {
         answer.map(Response::new).map_err(|e| Status::failed_precondition(e.describe().message))
     }
 
+    async fn gateway(
+        &self,
+        request: Request<wire::GatewayCall>,
+    ) -> Result<Response<wire::GatewayCall>, Status> {
+        let wire::GatewayCall { cluster_id, data } = request.into_inner();
+        self.directory(&cluster_id)?;
+        let data = self.0.answer_gateway(data).await;
+        let data = data.ok_or_else(|| Status::unavailable("this node does not serve Kafka clients"))?;
+        Ok(Response::new(wire::GatewayCall { data, ..Default::default() }))
+    }
+
     async fn backup(
         &self,
         request: Request<Streaming<wire::ShardRequest>>,

@@ -7,6 +7,7 @@ mod convert;
 mod credentials;
 pub(crate) mod directory;
 mod forward;
+mod kafka;
 mod kv;
 mod layout;
 mod namespaces;
@@ -25,6 +26,7 @@ use std::time::Duration;
 use futures::Stream;
 use quorate_proto::v1::cluster_server::ClusterServer;
 use quorate_proto::v1::consumer_server::ConsumerServer;
+use quorate_proto::v1::kafka_server::KafkaServer;
 use quorate_proto::v1::kv_server::KvServer;
 use quorate_proto::v1::namespaces_server::NamespacesServer;
 use quorate_proto::v1::producer_server::ProducerServer;
@@ -178,6 +180,11 @@ impl Api {
             .add_service(UsersServer::new(self.clone()).max_decoding_message_size(SETTINGS_BYTES_MAX))
             .add_service(
                 NamespacesServer::new(self.clone())
+                    .max_decoding_message_size(SETTINGS_BYTES_MAX)
+                    .max_encoding_message_size(usize::MAX),
+            )
+            .add_service(
+                KafkaServer::new(self.clone())
                     .max_decoding_message_size(SETTINGS_BYTES_MAX)
                     .max_encoding_message_size(usize::MAX),
             )

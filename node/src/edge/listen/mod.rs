@@ -60,7 +60,11 @@ pub fn incoming(listener: Box<dyn Listener>, slots: Slots) -> impl Stream<Item =
 
 /// The next connection that has a slot, however many fail or are one too many before it. It has to send
 /// `greeting_bytes` soon, or it is closed.
-async fn accept(listener: &mut Box<dyn Listener>, slots: &Slots, greeting_bytes: usize) -> Guarded {
+pub(super) async fn accept(
+    listener: &mut Box<dyn Listener>,
+    slots: &Slots,
+    greeting_bytes: usize,
+) -> Guarded {
     loop {
         if let Some(io) = next(listener, slots).await
             && let Some(slot) = slots.take()

@@ -53,6 +53,8 @@ pub enum Credentials {
     Password(String, Secret),
     /// A certificate that names a user, and was verified when the connection was made.
     Certificate(String),
+    /// A name, and the stored key of the SCRAM verifier that its login has satisfied.
+    Scram(String, bytes::Bytes),
     /// Something that cannot be read.
     Unreadable,
 }

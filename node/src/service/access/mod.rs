@@ -10,6 +10,7 @@ pub mod credentials;
 pub mod jwt;
 pub mod passwords;
 mod permit;
+mod scram;
 mod user_id;
 
 pub use permit::{Denied, Need};

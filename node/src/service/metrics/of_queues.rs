@@ -18,6 +18,7 @@ use crate::shards::Shard;
 
 /// Whoever asks again within this gets the same figures: asking often costs the leader no more.
 const GOOD_FOR: Duration = Duration::from_secs(1);
+const LAG_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How a subscription stands.
 struct Standing {
@@ -98,10 +99,31 @@ impl Service {
         }
         found.keep_longest(self.0.gathered.subscriptions_max);
         let (shard, (messages, blocked)) = (context.shard().to_string(), context.served()?.transit_totals()?);
+        let names =
+            Vec::from_iter(found.namespaces.iter().filter(|it| it.keys > 0).map(|it| it.name.clone()));
         let mut samples = found.tell(&shard);
+        // A shard that is down must not hold up the scrape.
+        let _ = tokio::time::timeout(LAG_TIMEOUT, self.gather_lag(context, names, &mut samples)).await;
         samples.add(&m::TRANSIT, &[&shard], messages);
         samples.add(&m::TRANSIT_BLOCKED, &[&shard], blocked.as_secs());
         Ok(samples)
+    }
+
+    async fn gather_lag(&self, context: &Context, namespaces: Vec<String>, samples: &mut Samples) {
+        let (shard, mut left) = (context.shard().to_string(), self.0.gathered.subscriptions_max);
+        for name in namespaces {
+            let (all, _) = self.applied_offsets(&context.in_namespace(&name), "").await.unwrap_or_default();
+            for topic in
+                all.chunk_by(|one, other| (&one.group, &one.topic) == (&other.group, &other.topic)).take(left)
+            {
+                let (lag, labels) = (
+                    topic.iter().map(|it| it.lag).sum::<Option<u64>>(),
+                    [&*shard, &name, &topic[0].group, &topic[0].topic],
+                );
+                lag.inspect(|lag| samples.add(&m::KAFKA_LAG, &labels, *lag));
+                left -= 1;
+            }
+        }
     }
 
     /// Looks at the queues of a namespace.

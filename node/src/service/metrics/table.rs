@@ -40,6 +40,7 @@ pub const PARTITION: &str = "partition";
 const OF_SHARD: &[&str] = &["shard"];
 const OF_MEMBER: &[&str] = &["shard", "member", "role"];
 const OF_QUOTA: &[&str] = &["shard", "queue_namespace", "resource", PARTITION];
+const OF_GROUP: &[&str] = &["shard", "queue_namespace", "group", "queue"];
 const OF_QUEUE: &[&str] = &["shard", "queue_namespace", "queue", PARTITION];
 const OF_SUBSCRIPTION: &[&str] = &["shard", "queue_namespace", "queue", "subscription", PARTITION];
 
@@ -127,6 +128,7 @@ metrics! {
     NAMESPACE_LIMIT = "namespace_limit", Gauge, "", OF_QUOTA, "The namespace's limit on that resource. Leader only";
     TRANSIT = "transit_messages", Gauge, "", OF_SHARD, "Messages and queue definitions that wait to be relayed to other partitions. Leader only";
     TRANSIT_BLOCKED = "transit_blocked", Gauge, "seconds", OF_SHARD, "The longest time for which a partition has not taken what this shard relays to it. Leader only";
+    KAFKA_LAG = "kafka_group_lag", Gauge, "", OF_GROUP, "Offsets that a Kafka consumer group is behind in a topic; absent while a partition is unavailable. Leader only";
     QUEUE_PUBLISHED = "queue_published", Counter, "", OF_QUEUE, "Messages ever published under this queue name";
     QUEUE_PENDING_COPIES = "queue_pending_copies", Gauge, "", OF_QUEUE, "Dead letters and forwarded copies that wait for their targets";
     QUEUE_LENGTH_MAX = "queue_length_max", Gauge, "", OF_QUEUE, "The queue's limit on messages per subscription; absent if unlimited";

@@ -22,6 +22,7 @@ use crate::shards::intercept::Interceptor;
 use crate::shards::proposal::{LeaderTime, Proposer};
 
 pub use hub::{Hub, Notification};
+pub use watches::Watch;
 
 /// How late effects are carried on when a simulation wants them late.
 const LATE: std::time::Duration = std::time::Duration::from_millis(20);

@@ -69,15 +69,15 @@ pub(super) fn recover_from(stage: &mut Stage, lost: &[usize]) -> Outcome {
 }
 
 /// A backup of all shards, with the orders that each tenant had published and settled before it.
-pub(super) struct Backup(restore::Kept, Vec<(u64, u64)>);
+pub(in crate::drills) struct Backup(restore::Kept, Vec<(u64, u64)>);
 
-pub(super) fn back_up(stage: &mut Stage) -> Outcome<Backup> {
+pub(in crate::drills) fn back_up(stage: &mut Stage) -> Outcome<Backup> {
     let counts = |books: &Books| (books.published.get(), books.settled.get());
     let before: Vec<_> = stage.tenants.iter().map(|tenant| counts(&tenant.books)).collect();
     Ok(Backup(restore::back_up(stage)?, before))
 }
 
-pub(super) fn restore_all(stage: &mut Stage, Backup(backup, before): &Backup) -> Outcome {
+pub(in crate::drills) fn restore_all(stage: &mut Stage, Backup(backup, before): &Backup) -> Outcome {
     stage.invariants = None;
     for node in 0..stage.world.nodes.len() {
         stage.kept_down.insert(node);

@@ -34,7 +34,7 @@ pub(super) struct Tenant {
 
 const NAMES: [&str; 3] = ["shop", "bank", "mail"];
 /// For calls that wait for other shards.
-const SLOW: Duration = ms(20_000);
+pub(super) const SLOW: Duration = ms(20_000);
 
 /// Creates the administrator whose token all clients show.
 fn secure(stage: &mut Stage) -> Outcome {
@@ -131,7 +131,7 @@ fn has_converged(stage: &Stage) -> bool {
 }
 
 /// Waits until all shards are whole and the planner has nothing left to do.
-fn settle(stage: &mut Stage) -> Outcome {
+pub(super) fn settle(stage: &mut Stage) -> Outcome {
     stage.world.nodes.iter().for_each(|node| node.medium().borrow_mut().trouble.failure = None);
     stage.ask("the cluster is balanced", async |client| {
         let layout = client.cluster().layout().await?;
@@ -181,7 +181,7 @@ fn audit(stage: &mut Stage) -> Outcome {
 }
 
 /// Cuts or mends all links between two groups of nodes.
-fn separate(stage: &mut Stage, some: &[usize], others: &[usize], is_cut: bool) {
+pub(super) fn separate(stage: &mut Stage, some: &[usize], others: &[usize], is_cut: bool) {
     let world = &mut stage.world;
     for (from, to) in
         some.iter().flat_map(|one| others.iter().flat_map(move |other| [(*one, *other), (*other, *one)]))

@@ -34,6 +34,12 @@ const USED: &[(&str, &[&str])] = &[
     ("Op::PartitionQueue", &[]),
     ("Op::Relay", &[]),
     ("Op::TrimRelayed", &[]),
+    ("rpc ListOffsets", &[]), // in `tests/kafka/`
+    ("Op::CreateLog", &[]),   // in `drills/kafka/`, like the next three
+    ("Op::UpdateLog", &[]),
+    ("Op::Append", &[]),
+    ("Op::Mark", &[]),
+    ("Op::TrimLog", &[]),
     ("rpc RemoveMember", &["remove_member"]),
     ("rpc TransferLeader", &["transfer_leader"]),
     ("rpc Drain", &["drain"]),

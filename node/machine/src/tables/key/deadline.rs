@@ -22,6 +22,8 @@ pub(crate) enum Due {
     Outbox = 10,
     Status = 11,
     Refill = 12,
+    Compaction = 13,
+    Appender = 14,
 }
 
 impl Due {
@@ -40,6 +42,7 @@ impl Due {
             Due::Outbox => Kind::Outbox,
             Due::Status => Kind::Status,
             Due::Refill => Kind::Refill,
+            Due::Compaction | Due::Appender => Kind::Log,
         }
     }
 }
@@ -81,6 +84,8 @@ pub(crate) fn deadline(key: &[u8]) -> Result<(u64, Option<Due>), StoreError> {
         10 => Some(Due::Outbox),
         11 => Some(Due::Status),
         12 => Some(Due::Refill),
+        13 => Some(Due::Compaction),
+        14 => Some(Due::Appender),
         _ => None,
     };
     Ok((u64::from_be_bytes(time), due))

@@ -195,6 +195,7 @@ fn restored_partition_adopts_the_immutable_settings_of_a_queue_recreated_since_t
         cluster.define(delete("jobs"));
         cluster.define(partitioned(new.clone(), 2));
         cluster.world(1).store = backup;
+        cluster.ok(1, BeginEpoch { numbers_from: 1000 });
         cluster.define(raise("jobs", 2));
         cluster.ok(1, Tick {});
         assert_eq!((cluster.subs(1), cluster.in_transit()), (cluster.subs(0), 0), "{old:?} to {new:?}");

@@ -6,8 +6,8 @@ use proptest::prelude::*;
 use proptest::{collection, sample};
 use quorate_machine::MemoryStore;
 use quorate_machine::command::{
-    BeginEpoch, CreateQueue, CreateSub, DeleteSub, Op, Order, Pause, QueueSettings, Retain, Settings, Start,
-    StartKind, Tick, UpdateQueue,
+    BeginEpoch, CreateQueue, CreateSub, DeleteSub, OnFull, Op, Order, Pause, QueueSettings, Retain, Settings,
+    Start, StartKind, Tick, UpdateQueue, UpdateSub,
 };
 use quorate_machine::message::Message;
 use quorate_machine::read;
@@ -100,7 +100,7 @@ fn creating_a_queue_that_partition_0_has_lost_keeps_the_other_partitions_whole()
         cluster.define(create(lost, 4));
         cluster.define(subscribe("audit"));
         HEALTHY.into_iter().for_each(|at| cluster.fill(at));
-        let backlogs = cluster.backlogs(1);
+        let (backlogs, settings) = (cluster.backlogs(1), cluster.settings(1));
         cluster.restore_first(backup, 1000);
         // The queue gets a higher id than it had.
         cluster.define(plain("other"));
@@ -110,8 +110,32 @@ fn creating_a_queue_that_partition_0_has_lost_keeps_the_other_partitions_whole()
             assert_eq!(cluster.backlogs(at), backlogs, "{lost:?} to {new:?}");
         }
         assert!(cluster.backlogs(0).keys().eq(backlogs.keys()));
-        assert_eq!((cluster.settings(0).0, cluster.in_transit()), (4, 0));
+        assert!((0..4).all(|at| cluster.settings(at) == settings), "{lost:?} to {new:?}");
+        assert_eq!(cluster.in_transit(), 0);
     }
+}
+
+#[test]
+fn change_after_a_restore_of_partition_0_reinstates_no_other_setting() {
+    let dropping = QueueSettings { max_length: 1, on_full: OnFull::DropOldest.into(), ..Default::default() };
+    let lagging = Settings { max_lag: 1, on_lag: OnFull::DropOldest.into(), ..Settings::default() };
+    let update = |queue| UpdateQueue { name: "jobs".into(), queue, ..UpdateQueue::default() };
+    let cluster = &mut Cluster::with([partitioned(
+        CreateQueue { queue: dropping, settings: lagging, ..plain("jobs") },
+        2,
+    )]);
+    let backup = cluster.store(0).clone();
+    cluster.define(update(QueueSettings { max_length: 100, ..dropping }));
+    cluster.define(UpdateSub { queue: "jobs".into(), ..UpdateSub::default() });
+    cluster.restore_first(backup, 1000);
+    cluster.ok(0, update(QueueSettings { ttl_ms: 60_000, ..dropping }));
+    cluster.define(pause("default", true));
+    (0..3).for_each(|_| cluster.fill(1));
+    assert_eq!(cluster.backlogs(1)["default"], (3, true));
+    assert_eq!(
+        [0, 1].map(|at| cluster.settings(at).1).map(|it| (it.max_length, it.ttl_ms)),
+        [(100, 60_000); 2]
+    );
 }
 
 #[test]

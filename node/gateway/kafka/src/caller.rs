@@ -1,0 +1,145 @@
+//! Who sent a request, and how it is admitted to the node's service.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use kafka_protocol::ResponseError as Code;
+use parking_lot::Mutex;
+use quorate_machine::command::{Permission, Subject};
+use quorate_machine::read::LogInfo;
+use quorate_node::service::access::Need;
+use quorate_node::service::access::credentials::Credentials;
+use quorate_node::service::send_budget::Permit;
+use quorate_node::service::{Context, Service, Target};
+use quorate_terms::partitions::{PARTITIONS_MAX, bind};
+
+use crate::fault::Fault;
+use crate::gateway::Shared;
+use crate::share;
+
+/// What a connection has established.
+#[derive(Clone, Default)]
+pub(crate) struct Login {
+    pub(crate) namespace: String,
+    pub(crate) credentials: Credentials,
+    pub(crate) listener: usize,
+}
+
+/// One request of a connection.
+pub(crate) struct Caller {
+    pub(crate) gateway: Arc<Shared>,
+    pub(crate) login: Arc<Login>,
+    pub(crate) version: i16,
+    pub(crate) client_id: String,
+    pub(crate) sessions: Arc<share::Sessions>,
+    /// Held until the response is written.
+    pub(crate) permits: Mutex<Vec<Permit>>,
+    closes: AtomicBool,
+}
+
+impl Caller {
+    pub(crate) fn new(gateway: Arc<Shared>, login: Arc<Login>, sessions: Arc<share::Sessions>) -> Self {
+        let (client_id, permits, closes) = Default::default();
+        Self { gateway, login, version: 0, client_id, sessions, permits, closes }
+    }
+
+    pub(crate) fn service(&self) -> &Service {
+        &self.gateway.service
+    }
+
+    /// Closes the connection instead of responding, for an error that the response has no place for.
+    pub(crate) fn close(&self) {
+        self.closes.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn closes(&self) -> bool {
+        self.closes.load(Ordering::Relaxed)
+    }
+
+    /// For a request that any node answers.
+    pub(crate) async fn anywhere(&self) -> Result<Context, Fault> {
+        Ok(self.service().admit_anywhere(&self.login.credentials, &self.login.namespace).await?)
+    }
+
+    /// For a request to the namespace's home. It may not have applied everything yet.
+    pub(crate) async fn admit(&self) -> Result<Context, Fault> {
+        Ok(self.service().admit(&self.login.credentials, self.login.namespace.clone()).await?)
+    }
+
+    /// The same, with everything applied that was confirmed before.
+    pub(crate) async fn home(&self) -> Result<Context, Fault> {
+        let context = self.admit().await?;
+        self.service().catch_up(&context).await?;
+        Ok(context)
+    }
+
+    pub(crate) fn home_shard(&self) -> u32 {
+        self.service().shard_for(&Target::Namespace(self.login.namespace.clone()))
+    }
+
+    /// Admits the partitions of a request. With `catches_up`, reads in them are linearizable.
+    pub(crate) fn partitions(&self, catches_up: bool) -> Partitions<'_> {
+        Partitions { caller: self, catches_up, shards: BTreeMap::new() }
+    }
+}
+
+/// Admits a request once for each shard.
+pub(crate) struct Partitions<'a> {
+    caller: &'a Caller,
+    catches_up: bool,
+    shards: BTreeMap<u32, Result<Context, Fault>>,
+}
+
+impl Partitions<'_> {
+    /// A partition of a topic that this node leads.
+    pub(crate) async fn find(&mut self, topic: &str, partition: i32) -> Result<(Context, LogInfo), Fault> {
+        let (service, Login { namespace, credentials, .. }) = (self.caller.service(), &*self.caller.login);
+        let partition =
+            u32::try_from(partition).ok().filter(|it| *it < PARTITIONS_MAX && crate::topics::is_name(topic));
+        let partition = partition.ok_or(Code::UnknownTopicOrPartition)?;
+        let bound = bind(namespace, partition);
+        let admitted = match self.shards.entry(service.shard_for(&Target::Namespace(bound.clone()))) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                let admit = async {
+                    let context = service.admit(credentials, bound).await?;
+                    if self.catches_up {
+                        service.catch_up(&context).await?;
+                    }
+                    Ok(context)
+                };
+                new.insert(admit.await)
+            }
+        };
+        let context = admitted.as_ref().map_err(Clone::clone)?;
+        let context = service.in_partition(context, partition).ok_or(Code::NotLeaderOrFollower)?;
+        let mut found = service.log(&context, topic);
+        if found.is_err() && !self.catches_up {
+            service.catch_up(&context).await?;
+            found = service.log(&context, topic);
+        }
+        Ok((context, found?))
+    }
+}
+
+/// Checks a permission on a topic.
+pub(crate) fn permit(context: &Context, permission: Permission, topic: &str) -> Result<(), Fault> {
+    Ok(context.principal().permit(context.namespace(), Need::To(permission, Subject::Queue(topic)))?)
+}
+
+/// Checks that the caller has one of some permissions on a key, which stands for a group or transactional id.
+pub(crate) fn permit_key(
+    context: &Context,
+    any_of: &[Permission],
+    key: &str,
+    code: Code,
+) -> Result<(), Fault> {
+    let may =
+        |it: &Permission| context.principal().permit(context.namespace(), Need::To(*it, Subject::Key(key)));
+    match any_of.iter().map(may).reduce(|first, other| first.or_else(|denied| other.map_err(|_| denied))) {
+        Some(Err(denied)) => Err(Fault { code, ..denied.into() }),
+        _ => Ok(()),
+    }
+}

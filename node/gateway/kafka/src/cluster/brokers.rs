@@ -1,0 +1,149 @@
+//! Finds the Kafka addresses of the nodes, and who leads which shard, by asking them when a client asks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_node::service::logs::GatewayNode;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::calls::{Answer, Call, Hello, Kind};
+use crate::fault::Fault;
+use crate::gateway::Shared;
+
+/// Answers are used for this long.
+const FRESH_FOR: Duration = Duration::from_millis(25);
+/// A slower node keeps what it said last.
+const ANSWER_WAIT: Duration = Duration::from_millis(250);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
+/// A node that does not answer stays listed for this long, since some clients forget its connection otherwise.
+const LISTED_FOR: Duration = Duration::from_secs(30);
+/// The nodes are also asked without a client, so that the address of one that fails is known.
+const ASK_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a request waits for an election. Clients would wait longer before they ask again.
+const ELECTION_WAIT: Duration = Duration::from_millis(300);
+
+#[derive(Default)]
+pub(crate) struct Brokers {
+    /// When the nodes were last asked. Its lock lets one caller ask for all.
+    asked_at: tokio::sync::Mutex<Option<Instant>>,
+    heard: parking_lot::Mutex<BTreeMap<u64, Heard>>,
+}
+
+#[derive(Default)]
+struct Heard {
+    hello: Hello,
+    at: Option<Instant>,
+    is_down: bool,
+    is_asked: bool,
+}
+
+/// A node, as clients of one listener reach it.
+#[derive(Clone)]
+pub(crate) struct Broker {
+    pub(crate) id: i32,
+    pub(crate) host: String,
+    pub(crate) port: i32,
+    pub(crate) is_up: bool,
+}
+
+/// The cluster at about one moment.
+pub(crate) struct View {
+    pub(crate) brokers: Vec<Broker>,
+    leaders: BTreeMap<u32, (u64, i32)>,
+}
+
+impl View {
+    pub(crate) fn leader(&self, shard: u32) -> Option<&Broker> {
+        self.leaders.get(&shard).and_then(|(_, id)| self.brokers.iter().find(|broker| broker.id == *id))
+    }
+}
+
+pub(crate) fn broker_id(node: u64) -> i32 {
+    node as i32 & i32::MAX
+}
+
+pub(super) fn own(gateway: &Shared) -> Hello {
+    Hello { listeners: gateway.listeners.clone(), leads: gateway.service.led_shards().into_iter().collect() }
+}
+
+/// Waits briefly while one of these shards has no leader.
+pub(crate) async fn view(gateway: &Arc<Shared>, listener: usize, shards: &[u32]) -> View {
+    let deadline = Instant::now() + ELECTION_WAIT;
+    loop {
+        refresh(gateway).await;
+        let mut view = View { brokers: Vec::new(), leaders: BTreeMap::new() };
+        for (node, heard) in &*gateway.brokers.heard.lock() {
+            let addr = heard.hello.listeners.get(listener).and_then(|addr| addr.rsplit_once(':'));
+            let Some((host, port)) =
+                addr.filter(|_| heard.at.is_some_and(|at| !heard.is_down || at.elapsed() < LISTED_FOR))
+            else {
+                continue;
+            };
+            let (id, host) = (broker_id(*node), host.trim_matches(['[', ']']).into());
+            view.brokers.push(Broker { id, host, port: port.parse().unwrap_or(0), is_up: !heard.is_down });
+            for (shard, term) in heard.hello.leads.iter().filter(|_| !heard.is_down) {
+                view.leaders
+                    .entry(*shard)
+                    .and_modify(|known| *known = (*term, id).max(*known))
+                    .or_insert((*term, id));
+            }
+        }
+        if shards.iter().all(|shard| view.leaders.contains_key(shard)) || Instant::now() >= deadline {
+            return view;
+        }
+        sleep(FRESH_FOR).await;
+    }
+}
+
+pub(crate) async fn keep_asking(gateway: Arc<Shared>) {
+    let mut interval = FRESH_FOR;
+    loop {
+        refresh(&gateway).await;
+        sleep(interval).await;
+        // Often at first, while the cluster forms.
+        interval = (interval * 5 / 4).min(ASK_INTERVAL);
+    }
+}
+
+async fn refresh(gateway: &Arc<Shared>) {
+    let mut asked_at = gateway.brokers.asked_at.lock().await;
+    if asked_at.is_some_and(|at| at.elapsed() < FRESH_FOR) {
+        return;
+    }
+    let (nodes, me) =
+        (gateway.service.gateway_nodes(), gateway.service.member_id().map_or(0, |it| it.node_id));
+    let (running, mut finished) = tokio::sync::mpsc::channel::<()>(1);
+    {
+        let mut heard = gateway.brokers.heard.lock();
+        heard.retain(|id, _| nodes.iter().any(|node| node.id == *id));
+        heard.insert(me, Heard { hello: own(gateway), at: Some(Instant::now()), ..Heard::default() });
+        for node in nodes.into_iter().filter(|node| node.id != me) {
+            // A node that has not answered the last question is not waited for again.
+            if !std::mem::replace(&mut heard.entry(node.id).or_default().is_asked, true) {
+                let (own, running) = (Arc::clone(gateway), running.clone());
+                gateway.spawn(async move {
+                    ask(&own, node).await;
+                    drop(running);
+                });
+            }
+        }
+    }
+    drop(running);
+    let _ = timeout(ANSWER_WAIT, finished.recv()).await;
+    *asked_at = Some(Instant::now());
+}
+
+async fn ask(gateway: &Shared, node: GatewayNode) {
+    let call = Call::of_node("", Kind::Hello(())).encode_to_vec().into();
+    let answer = gateway.service.call_gateway(&node.peer_addr, call, HELLO_TIMEOUT).await.ok();
+    let data = answer.and_then(|answer| Result::<Bytes, Fault>::from(Answer::decode(answer).ok()?).ok());
+    let mut all = gateway.brokers.heard.lock();
+    let heard = all.entry(node.id).or_default();
+    match data.and_then(|data| Hello::decode(data).ok()) {
+        Some(hello) => *heard = Heard { hello, at: Some(Instant::now()), ..Heard::default() },
+        None => (heard.is_down, heard.is_asked) = (true, false),
+    }
+}

@@ -1,0 +1,199 @@
+//! Calls between gateways, over the peer port: what only the leader of some shard can do.
+
+pub(crate) mod brokers;
+mod calls;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use kafka_protocol::ResponseError as Code;
+use prost::Message;
+use quorate_machine::command::Mark;
+use quorate_node::service::error::QueryError;
+use quorate_node::service::logs::{Gateway, GroupOffset};
+use quorate_node::service::{Context, FIRST, Target};
+use quorate_terms::partitions::bind;
+use tokio::time::Instant;
+
+use crate::caller::{Caller, Login};
+use crate::connection::dispatch::{self, Head};
+use crate::fault::Fault;
+use crate::gateway::Shared;
+use crate::limits::CALL_TIMEOUT;
+use crate::topics;
+pub(crate) use calls::Topic;
+use calls::{Answer, Call, End, Ends, Kind, Marks, Names, Topics, Widen};
+
+/// How long a call looks for a leader.
+const LEADER_WAIT: Duration = Duration::from_secs(1);
+const RETRY_AFTER: Duration = Duration::from_millis(20);
+/// Metadata is answered from memory if the home takes longer.
+const LIST_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Gateway for Shared {
+    fn answer(self: Arc<Self>, call: Bytes) -> BoxFuture<'static, Bytes> {
+        Box::pin(async move {
+            let done = match Call::decode(call) {
+                Ok(call) => carry_out(self, call).await,
+                Err(error) => Err(Fault::new(Code::InvalidRequest, error.to_string())),
+            };
+            Answer::from(done).encode_to_vec().into()
+        })
+    }
+
+    fn offsets(
+        self: Arc<Self>,
+        context: Context,
+        group: String,
+    ) -> BoxFuture<'static, Result<(Vec<GroupOffset>, bool), QueryError>> {
+        Box::pin(crate::groups::lag::offsets(self, context, group))
+    }
+}
+
+fn carry_out(gateway: Arc<Shared>, call: Call) -> BoxFuture<'static, Result<Bytes, Fault>> {
+    Box::pin(async move {
+        let mut caller = Caller::new(gateway, Arc::new(call.login()), Arc::default());
+        let (gateway, Login { namespace, credentials, .. }) =
+            (Arc::clone(&caller.gateway), Login::clone(&caller.login));
+        let service = &gateway.service;
+        match call.kind.ok_or(Code::UnsupportedVersion)? {
+            Kind::Hello(()) => return Ok(brokers::own(&gateway).encode_to_vec().into()),
+            Kind::Request(frame) => {
+                let (head, body) = Head::read(frame, &mut caller).ok_or(Code::UnsupportedVersion)?;
+                return Ok(dispatch::handle(&caller, head, body, None)
+                    .await
+                    .ok_or(Code::InvalidRequest)?
+                    .frame);
+            }
+            Kind::List(Names { names, is_all }) => {
+                let all = topics::list(service, namespace, (!is_all).then_some(names)).await?;
+                return Ok(Topics { all }.encode_to_vec().into());
+            }
+            Kind::Ends(Ends { all }) => {
+                let context = service.admit_node(namespace)?;
+                service.catch_up(&context).await?;
+                let find = |one: End| {
+                    let bounds =
+                        service.log(&service.in_partition(&context, one.partition)?, &one.topic).ok()?.bounds;
+                    Some(End { start: bounds.start, end: bounds.end, ..one })
+                };
+                return Ok(Ends { all: all.into_iter().filter_map(find).collect() }.encode_to_vec().into());
+            }
+            Kind::Login(()) => drop(service.admit_for(&credentials, Target::Shard(FIRST)).await?),
+            Kind::Create(name) => topics::admin::create_by_default(&caller, &name).await?,
+            Kind::Widen(Widen { partitions, shards }) => {
+                let context = service.admit_for(&credentials, Target::Shard(FIRST)).await?;
+                while service.add_partitions(&context, &namespace, partitions, shards).await? < partitions {}
+            }
+            Kind::Marks(Marks { all }) => service.mark(&service.admit_node(namespace)?, all).await?,
+        }
+        Ok(Bytes::new())
+    })
+}
+
+/// Has the leader of a shard carry out a call, be it this node or another.
+async fn ask_leader(
+    gateway: &Arc<Shared>,
+    shard: u32,
+    call: Call,
+    timeout: Duration,
+) -> Result<Bytes, Fault> {
+    let (service, deadline) = (&gateway.service, Instant::now() + LEADER_WAIT);
+    // These may have had their effect, and a second attempt would fail for that reason.
+    let is_once = matches!(call.kind, Some(Kind::Request(_)));
+    loop {
+        let answer = match service.other_leader(shard).await.filter(|host| host.leads) {
+            Some(leader) => {
+                match service.call_gateway(&leader.peer_addr, call.encode_to_vec().into(), timeout).await {
+                    Ok(answer) => Answer::decode(answer).map_err(|_| Code::InvalidRequest)?.into(),
+                    Err(why) if is_once => return Err(Fault::new(Code::RequestTimedOut, why)),
+                    Err(why) => Err(Fault::new(Code::NotLeaderOrFollower, format!("{}: {why}", leader.name))),
+                }
+            }
+            None if service.is_follower(shard) => {
+                Err(Fault::new(Code::NotLeaderOrFollower, "there is no leader"))
+            }
+            None => carry_out(Arc::clone(gateway), call.clone()).await,
+        };
+        if !answer.as_ref().is_err_and(Fault::is_elsewhere) || Instant::now() >= deadline {
+            return answer;
+        }
+        tokio::time::sleep(RETRY_AFTER).await;
+    }
+}
+
+async fn ask(caller: &Caller, shard: u32, kind: Kind) -> Result<Bytes, Fault> {
+    ask_leader(&caller.gateway, shard, Call::new(&caller.login, kind), CALL_TIMEOUT).await
+}
+
+/// Returns the response to a client's request.
+pub(crate) async fn forward(caller: &Caller, shard: u32, frame: Bytes) -> Result<Bytes, Fault> {
+    ask(caller, shard, Kind::Request(frame)).await
+}
+
+pub(crate) async fn check_login(caller: &Caller) -> Result<(), Fault> {
+    ask(caller, FIRST, Kind::Login(())).await.map(drop)
+}
+
+/// Creates a topic with the default settings.
+pub(crate) async fn create(caller: &Caller, topic: &str) -> Result<(), Fault> {
+    ask(caller, caller.home_shard(), Kind::Create(topic.into())).await.map(drop)
+}
+
+/// Gives the caller's namespace so many partitions, on its first `shards` shards.
+pub(crate) async fn widen(caller: &Caller, partitions: u32, shards: u32) -> Result<(), Fault> {
+    ask(caller, FIRST, Kind::Widen(Widen { partitions, shards })).await.map(drop)
+}
+
+/// The topics of the caller's namespace that have these names, or all. The caller may not see each of them.
+pub(crate) async fn list(caller: &Caller, names: Option<Vec<String>>) -> Result<Vec<Topic>, Fault> {
+    let names = Names { is_all: names.is_none(), names: names.unwrap_or_default() };
+    let call = Call::of_node(&caller.login.namespace, Kind::List(names));
+    let answer = ask_leader(&caller.gateway, caller.home_shard(), call, LIST_TIMEOUT).await?;
+    Ok(Topics::decode(answer).map_err(|_| Code::InvalidRequest)?.all)
+}
+
+/// Delivers transaction markers to their partitions.
+pub(crate) async fn mark(gateway: &Arc<Shared>, marks: impl Iterator<Item = Mark>) -> Result<(), Fault> {
+    let mut by_shard = BTreeMap::<u32, Vec<Mark>>::new();
+    for mark in marks {
+        by_shard
+            .entry(gateway.service.shard_for(&Target::Namespace(mark.namespace.clone())))
+            .or_default()
+            .push(mark);
+    }
+    let send = |(shard, all): (u32, Vec<Mark>)| {
+        let call = Call::of_node(&all[0].namespace.clone(), Kind::Marks(Marks { all }));
+        ask_leader(gateway, shard, call, CALL_TIMEOUT)
+    };
+    let answers = futures::future::join_all(Vec::from_iter(by_shard.into_iter().map(send))).await;
+    answers.into_iter().try_for_each(|answer| answer.map(drop))
+}
+
+/// The first offset and the end of those partitions whose shards answer.
+pub(crate) async fn ends(
+    gateway: &Arc<Shared>,
+    namespace: &str,
+    partitions: BTreeSet<(String, u32)>,
+) -> BTreeMap<(String, u32), (u64, u64)> {
+    let mut by_shard = BTreeMap::<u32, Vec<End>>::new();
+    for (topic, partition) in partitions {
+        let shard = gateway.service.shard_for(&Target::Namespace(bind(namespace, partition)));
+        by_shard.entry(shard).or_default().push(End { topic, partition, ..End::default() });
+    }
+    let send = |(shard, all): (u32, Vec<End>)| {
+        ask_leader(
+            gateway,
+            shard,
+            Call::of_node(&bind(namespace, all[0].partition), Kind::Ends(Ends { all })),
+            LIST_TIMEOUT,
+        )
+    };
+    let answers = futures::future::join_all(Vec::from_iter(by_shard.into_iter().map(send))).await;
+    let all =
+        answers.into_iter().filter_map(|answer| Ends::decode(answer.ok()?).ok()).flat_map(|ends| ends.all);
+    all.map(|it| ((it.topic, it.partition), (it.start, it.end))).collect()
+}

@@ -1,0 +1,153 @@
+//! Serves one connection. Responses leave in the order of their requests.
+//!
+//! Produce requests are pipelined, and proposed in the order of their arrival. Any other request starts when
+//! all earlier ones are answered, as in Kafka.
+
+pub(crate) mod dispatch;
+mod sasl;
+pub(crate) mod scram;
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use kafka_protocol::messages::ApiKey;
+use quorate_budget::Permit;
+use quorate_node::kafka::{Busy, KafkaConnection, Seat};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+
+use crate::caller::Caller;
+use crate::gateway::Shared;
+use crate::limits::{
+    DECODED_FACTOR, IN_FLIGHT_MAX, PRODUCE_BYTES_MAX, REQUEST_BYTES_MAX, SMALL_BYTES_MAX, TRANSFER_TIMEOUT,
+};
+use crate::log::produce;
+use crate::share;
+use dispatch::{Head, Response};
+use sasl::Authentication;
+
+/// A response to come. `None` closes the connection.
+type Pending = (BoxFuture<'static, Option<Response>>, Busy);
+
+struct Connection {
+    gateway: Arc<Shared>,
+    seat: Seat,
+    authentication: Authentication,
+    sessions: Arc<share::Sessions>,
+    unconfirmed: Arc<produce::Unconfirmed>,
+    responses: mpsc::Sender<Pending>,
+}
+
+pub(crate) async fn serve(gateway: Arc<Shared>, accepted: KafkaConnection, listener: usize) {
+    let KafkaConnection { io, user, seat } = accepted;
+    let ((from, to), (responses, pending)) = (tokio::io::split(io), mpsc::channel(IN_FLIGHT_MAX));
+    let authentication = Authentication::new(&gateway, user, listener);
+    let (sessions, unconfirmed) = Default::default();
+    let mut connection = Connection { gateway, seat, authentication, sessions, unconfirmed, responses };
+    let reading = async move {
+        let mut from = BufReader::new(from);
+        while connection.next(&mut from).await.is_some() {}
+        share::release_all(&connection.caller()).await;
+    };
+    futures::future::join(reading, write_all(to, pending)).await;
+}
+
+async fn write_all(mut to: impl AsyncWrite + Unpin, mut pending: mpsc::Receiver<Pending>) {
+    let mut is_open = true;
+    while let Some((response, _busy)) = pending.recv().await {
+        // A command that nobody awaits is not proposed, and a producer without acks may be gone by now.
+        let Some(response) = response.await.filter(|_| is_open) else {
+            is_open = false;
+            pending.close();
+            continue;
+        };
+        let written =
+            timeout(TRANSFER_TIMEOUT, async { to.write_all(&response.frame).await.and(to.flush().await) });
+        is_open = matches!(written.await, Ok(Ok(())));
+    }
+    let _ = timeout(TRANSFER_TIMEOUT, to.shutdown()).await;
+}
+
+impl Connection {
+    fn caller(&self) -> Caller {
+        Caller::new(Arc::clone(&self.gateway), self.authentication.login(), Arc::clone(&self.sessions))
+    }
+
+    /// Reads and starts one request. `None` ends the connection.
+    async fn next(&mut self, from: &mut (impl AsyncRead + Unpin)) -> Option<()> {
+        let length = tokio::select! {
+            biased;
+            () = self.responses.closed() => return None,
+            length = from.read_i32() => usize::try_from(length.ok()?).ok()?,
+        };
+        let busy = self.seat.busy();
+        let (frame, _permit) = timeout(TRANSFER_TIMEOUT, self.read(from, length)).await.ok()??;
+        let mut caller = self.caller();
+        if self.authentication.expects_raw_token() {
+            let answer = self.authentication.raw_token(&caller, &self.seat, &frame).await?;
+            return self.responses.send((std::future::ready(Some(answer)).boxed(), busy)).await.ok();
+        }
+        let (head, body) = Head::read(frame.clone(), &mut caller)?;
+        let is_login = matches!(head.key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate);
+        if head.key != ApiKey::ApiVersions && !is_login {
+            self.authentication.require(&caller, &self.seat).await?;
+        }
+        let response = if head.key == ApiKey::Produce {
+            produce::start(&caller, &self.unconfirmed, head, &body).await?
+        } else {
+            self.drain().await?;
+            let response = match is_login {
+                true => self.authentication.handle(&caller, &self.seat, head, body).await,
+                false => dispatch::handle(&caller, head, body, Some(frame)).await,
+            };
+            std::future::ready(response).boxed()
+        };
+        self.responses.send((response, busy)).await.ok()?;
+        (!self.authentication.has_failed()).then_some(())
+    }
+
+    /// Reads a request within the node's budget.
+    async fn read(
+        &self,
+        from: &mut (impl AsyncRead + Unpin),
+        length: usize,
+    ) -> Option<(Bytes, Option<Permit>)> {
+        let mut key = [0; 2];
+        let key = &mut key[..length.min(2)];
+        from.read_exact(key).await.ok()?;
+        let (bytes_max, factor) =
+            if key == [0, 0] { (PRODUCE_BYTES_MAX, 1) } else { (REQUEST_BYTES_MAX, DECODED_FACTOR) };
+        let owner = self.authentication.owner();
+        if length
+            > if owner.is_some() || self.gateway.service.is_open() { bytes_max } else { SMALL_BYTES_MAX }
+        {
+            tracing::debug!("closing a Kafka connection: its request has {length} bytes");
+            return None;
+        }
+        let share = || self.gateway.requests.share(owner.unwrap_or_default());
+        let mut permit =
+            if length > SMALL_BYTES_MAX { Some(share().acquire(length * factor).await) } else { None };
+        let mut frame = BytesMut::with_capacity(length);
+        frame.extend_from_slice(key);
+        while frame.len() < length {
+            let missing = (length - frame.len()) as u64;
+            (from.take(missing).read_buf(&mut frame).await.ok()? > 0).then_some(())?;
+        }
+        // Heartbeats and other tiny requests never wait.
+        if permit.is_none() && length * factor > SMALL_BYTES_MAX {
+            permit = Some(share().acquire(length * factor).await);
+        }
+        Some((frame.freeze(), permit))
+    }
+
+    /// Returns when all earlier responses are written.
+    async fn drain(&self) -> Option<()> {
+        let (reached, waits) = oneshot::channel();
+        let marker = async move { reached.send(()).ok().map(|()| Response::default()) };
+        self.responses.send((marker.boxed(), self.seat.busy())).await.ok()?;
+        waits.await.ok()
+    }
+}

@@ -1,0 +1,180 @@
+//! SCRAM (RFC 5802): the exchange, and the requests that manage its verifiers.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use kafka_protocol::ResponseError as Code;
+use kafka_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
+use kafka_protocol::messages::describe_user_scram_credentials_response::{
+    CredentialInfo, DescribeUserScramCredentialsResult,
+};
+use kafka_protocol::messages::{
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, DescribeUserScramCredentialsRequest,
+    DescribeUserScramCredentialsResponse,
+};
+use quorate_machine::command::Scram;
+use quorate_machine::limits::PAGE_MAX;
+use quorate_node::service::access::credentials::Credentials;
+use quorate_node::service::{Context, FIRST, Service, Target};
+use ring::{digest, hmac};
+use subtle::ConstantTimeEq as _;
+
+use super::sasl::{Claim, failed, split_name};
+use crate::caller::Caller;
+use crate::fault::{Fault, Told as _};
+use crate::wire::text;
+
+const ITERATIONS: std::ops::RangeInclusive<i32> = 4096..=16_384;
+
+/// An exchange that waits for the client's proof.
+pub(super) struct Exchange {
+    name: String,
+    verifier: Scram,
+    nonce: String,
+    /// What was said so far, as the proof covers it.
+    said: String,
+}
+
+fn sign(bits: u32, key: &[u8], message: &[u8]) -> Bytes {
+    let algorithm = if bits == 256 { hmac::HMAC_SHA256 } else { hmac::HMAC_SHA512 };
+    Bytes::copy_from_slice(hmac::sign(&hmac::Key::new(algorithm, key), message).as_ref())
+}
+
+fn hash(bits: u32, bytes: &[u8]) -> Bytes {
+    Bytes::copy_from_slice(
+        digest::digest(if bits == 256 { &digest::SHA256 } else { &digest::SHA512 }, bytes).as_ref(),
+    )
+}
+
+fn attribute<'a>(message: &'a str, name: &str) -> Option<&'a str> {
+    message.split(',').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+}
+
+impl Exchange {
+    pub(super) fn begin(service: &Service, bits: u32, first: &str) -> Option<(Self, String)> {
+        let (_acting_as, bare) = first.strip_prefix(['n', 'y'])?.strip_prefix(',')?.split_once(',')?;
+        let name = attribute(bare, "n")?.replace("=2C", ",").replace("=3D", "=");
+        let known = service.scram_verifiers(split_name(&name).1).into_iter().find(|it| it.bits == bits);
+        // An unknown user fails as late as a wrong password.
+        let verifier = known.unwrap_or_else(|| {
+            let cluster = service.member_id().map(|it| it.cluster_id).unwrap_or_default();
+            Scram { bits, iterations: 4096, salt: sign(256, &cluster, name.as_bytes()), ..Scram::default() }
+        });
+        let nonce = format!("{}{:032x}", attribute(bare, "r")?, u128::from_be_bytes(service.random_id()));
+        let answer = format!("r={nonce},s={},i={}", STANDARD.encode(&verifier.salt), verifier.iterations);
+        Some((Self { name, verifier, nonce, said: format!("{bare},{answer}") }, answer))
+    }
+
+    pub(super) fn finish(self, last: &str) -> Result<Claim, Fault> {
+        let (wrong, Scram { bits, stored_key, server_key, .. }) =
+            (|| failed("invalid credentials"), self.verifier);
+        let (unproven, proof) = last.rsplit_once(",p=").ok_or_else(wrong)?;
+        let (said, proof) =
+            (format!("{},{unproven}", self.said), STANDARD.decode(proof).map_err(|_| wrong())?);
+        let signature = sign(bits, &stored_key, said.as_bytes());
+        let client_key = Vec::from_iter(proof.iter().zip(&signature).map(|(one, other)| one ^ other));
+        // librdkafka before 2.6.1 repeats its own nonce in front.
+        let has_nonce = attribute(unproven, "r").is_some_and(|nonce| nonce.ends_with(&self.nonce));
+        if !has_nonce || !bool::from(hash(bits, &client_key).ct_eq(&stored_key)) {
+            return Err(wrong());
+        }
+        let ((namespace, user), signature) =
+            (split_name(&self.name), sign(bits, &server_key, said.as_bytes()));
+        let answer = format!("v={}", STANDARD.encode(signature));
+        Ok((namespace.map(str::to_owned), Credentials::Scram(user.into(), stored_key), answer))
+    }
+}
+
+async fn admit(caller: &Caller) -> Result<Context, Fault> {
+    Ok(caller.service().admit_for(&caller.login.credentials, Target::Shard(FIRST)).await?)
+}
+
+fn of_cluster(fault: Fault) -> Fault {
+    match fault.code {
+        Code::TopicAuthorizationFailed => Fault { code: Code::ClusterAuthorizationFailed, ..fault },
+        _ => fault.of_controller(),
+    }
+}
+
+pub(super) async fn alter(
+    caller: &Caller,
+    request: AlterUserScramCredentialsRequest,
+) -> AlterUserScramCredentialsResponse {
+    let deletions = request.deletions.iter().map(|it| (&it.name, it.mechanism, None));
+    let mut results = Vec::<AlterUserScramCredentialsResult>::new();
+    for (user, mechanism, new) in
+        deletions.chain(request.upsertions.iter().map(|it| (&it.name, it.mechanism, Some(it))))
+    {
+        let change = async {
+            let bits = if (1..=2).contains(&mechanism) {
+                256 * mechanism as u32
+            } else {
+                Err(Code::UnsupportedSaslMechanism)?
+            };
+            if new.is_some_and(|it| !ITERATIONS.contains(&it.iterations) || it.salt.len() > 256) {
+                return Err(Fault::new(
+                    Code::UnacceptableCredential,
+                    "use 4096 to 16384 iterations, and a short salt",
+                ));
+            }
+            let verifier = new.map(|it| Scram {
+                bits,
+                iterations: it.iterations.cast_unsigned(),
+                salt: Bytes::copy_from_slice(&it.salt),
+                stored_key: hash(bits, &sign(bits, &it.salted_password, b"Client Key")),
+                server_key: sign(bits, &it.salted_password, b"Server Key"),
+            });
+            Ok(caller.service().set_scram(&admit(caller).await?, user, bits, verifier).await?)
+        };
+        let done = change.await.map_err(of_cluster);
+        results.retain(|known| known.user != *user || known.error_code != 0);
+        if results.iter().all(|known| known.user != *user) {
+            let (error_code, error_message) = (done.code(), done.message());
+            results.push(build!(AlterUserScramCredentialsResult {
+                user: user.clone(),
+                error_code,
+                error_message
+            }));
+        }
+    }
+    build!(AlterUserScramCredentialsResponse { results })
+}
+
+pub(super) async fn describe(
+    caller: &Caller,
+    request: DescribeUserScramCredentialsRequest,
+) -> DescribeUserScramCredentialsResponse {
+    let list = async {
+        let (context, mut all, mut after) =
+            (admit(caller).await?, std::collections::BTreeMap::new(), String::new());
+        loop {
+            let (page, more) = caller.service().users(&context, &after, PAGE_MAX).await?;
+            after = page.last().map(|last| last.name.clone()).unwrap_or_default();
+            all.extend(
+                page.into_iter().filter(|it| !it.user.scram.is_empty()).map(|it| (it.name, it.user.scram)),
+            );
+            if !more {
+                return Ok(all);
+            }
+        }
+    };
+    let all = list.await.map_err(of_cluster);
+    let (error_code, error_message, all) = (all.code(), all.message(), all.unwrap_or_default());
+    let named = Vec::from_iter(request.users.iter().flatten().map(|it| it.name.as_str()));
+    let names = if named.is_empty() { all.keys().map(String::as_str).collect() } else { named };
+    let describe = |name: &str| {
+        let info = |it: &Scram| {
+            build!(CredentialInfo { mechanism: (it.bits / 256) as i8, iterations: it.iterations as i32 })
+        };
+        let credential_infos = Vec::from_iter(all.get(name).into_iter().flatten().map(info));
+        let error_code = if credential_infos.is_empty() { Code::ResourceNotFound.code() } else { 0 };
+        build!(DescribeUserScramCredentialsResult {
+            user: text(name),
+            error_code,
+            error_message: None,
+            credential_infos
+        })
+    };
+    let results = names.into_iter().filter(|_| error_code == 0).map(describe).collect();
+    build!(DescribeUserScramCredentialsResponse { error_code, error_message, results })
+}

@@ -1,0 +1,139 @@
+//! Kafka's error codes for the node's errors.
+
+use kafka_protocol::ResponseError as Code;
+use kafka_protocol::protocol::StrBytes;
+use quorate_node::service::access::Denied;
+use quorate_node::service::describe::Describe;
+use quorate_node::service::error::{AdmitError, CommandError, QueryError, Unavailable};
+use quorate_node::service::reason::Reason;
+
+/// An error for a client.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Fault {
+    /// What the client acts on.
+    pub code: Code,
+    /// For people, where the response has a place for it.
+    pub message: String,
+    /// The records of a batch that caused it, if not all did.
+    pub records: Vec<i32>,
+}
+
+impl Fault {
+    pub(crate) fn new(code: Code, message: impl Into<String>) -> Self {
+        Self { code, message: message.into(), records: Vec::new() }
+    }
+
+    /// Whether nothing was done because this node cannot serve the request now.
+    pub(crate) fn is_elsewhere(&self) -> bool {
+        self.code == Code::NotLeaderOrFollower
+    }
+
+    /// Whether a conditional write found another version.
+    pub(crate) fn is_conflict(&self) -> bool {
+        self.code == Code::InvalidUpdateVersion
+    }
+
+    /// As clients expect it from the coordinator of a group or a transaction.
+    pub(crate) fn of_coordinator(self) -> Self {
+        let code = match self.code {
+            Code::NotLeaderOrFollower => Code::NotCoordinator,
+            Code::RequestTimedOut | Code::KafkaStorageError | Code::NotEnoughReplicas => {
+                Code::CoordinatorNotAvailable
+            }
+            Code::InvalidUpdateVersion => Code::CoordinatorLoadInProgress,
+            other => other,
+        };
+        Self { code, ..self }
+    }
+
+    /// As clients expect it from an administrative request.
+    pub(crate) fn of_controller(self) -> Self {
+        let code = match self.code {
+            Code::NotLeaderOrFollower => Code::NotController,
+            Code::KafkaStorageError => Code::PolicyViolation,
+            Code::NotEnoughReplicas | Code::InvalidUpdateVersion => Code::RequestTimedOut,
+            other => other,
+        };
+        Self { code, ..self }
+    }
+
+    /// As clients expect it from a read, for which they retry few codes.
+    pub(crate) fn of_read(self) -> Self {
+        match self.code {
+            Code::RequestTimedOut | Code::NotEnoughReplicas => Self { code: Code::KafkaStorageError, ..self },
+            _ => self,
+        }
+    }
+
+    fn described(error: &impl Describe) -> Self {
+        let told = error.describe();
+        let code = match told.reason {
+            Reason::NotLeader
+            | Reason::NoQuorum
+            | Reason::ShuttingDown
+            | Reason::AccessChanged
+            | Reason::WrongShard
+            | Reason::UnknownShard => Code::NotLeaderOrFollower,
+            // Clients retry an unknown outcome with the same sequence numbers only after this code.
+            Reason::Unknown | Reason::InTransit | Reason::ShardsLagging | Reason::Internal => {
+                Code::RequestTimedOut
+            }
+            // These are retried too, so a full queue pushes back.
+            Reason::Overloaded | Reason::MemberUnfit => Code::NotEnoughReplicas,
+            Reason::NoSpace | Reason::QueueFull | Reason::QuotaReached | Reason::LimitReached => {
+                Code::KafkaStorageError
+            }
+            Reason::Unauthenticated | Reason::PermissionDenied => Code::TopicAuthorizationFailed,
+            Reason::UnknownQueue | Reason::UnknownNamespace => Code::UnknownTopicOrPartition,
+            Reason::UnknownUser => Code::ResourceNotFound,
+            Reason::QueueExists => Code::TopicAlreadyExists,
+            Reason::OutOfRange => Code::OffsetOutOfRange,
+            Reason::TooFewPartitions => Code::InvalidPartitions,
+            Reason::PreconditionFailed | Reason::RevisionChanged => Code::InvalidUpdateVersion,
+            _ => Code::InvalidRequest,
+        };
+        Self::new(code, told.message)
+    }
+}
+
+impl From<Code> for Fault {
+    fn from(code: Code) -> Self {
+        Self::new(code, "")
+    }
+}
+
+impl From<Denied> for Fault {
+    fn from(denied: Denied) -> Self {
+        QueryError::Denied(denied).into()
+    }
+}
+
+macro_rules! described {
+    ($($error:ty),*) => {$(
+        impl From<$error> for Fault {
+            fn from(error: $error) -> Self {
+                Self::described(&error)
+            }
+        }
+    )*};
+}
+described!(AdmitError, CommandError, QueryError, Unavailable);
+
+/// A result as the fields of a response.
+pub(crate) trait Told {
+    fn code(&self) -> i16;
+    fn message(&self) -> Option<StrBytes>;
+}
+
+impl<T> Told for Result<T, Fault> {
+    fn code(&self) -> i16 {
+        self.as_ref().map_or_else(|fault| fault.code.code(), |_| 0)
+    }
+
+    fn message(&self) -> Option<StrBytes> {
+        self.as_ref()
+            .err()
+            .filter(|fault| !fault.message.is_empty())
+            .map(|fault| fault.message.clone().into())
+    }
+}

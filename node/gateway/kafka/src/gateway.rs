@@ -1,0 +1,99 @@
+//! Starts a node's gateway, and holds what its connections share.
+
+use std::sync::Arc;
+
+use quorate_budget::Budget;
+use quorate_node::Node;
+use quorate_node::service::Service;
+use quorate_node::service::logs::Gateway as Callable;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::cluster::brokers::{self, Brokers};
+use crate::limits::REQUEST_BUDGET_BYTES;
+use crate::{connection, groups, topics, transactions};
+
+/// The gateway's settings.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// For clients whose SASL user name has no namespace.
+    pub namespace: String,
+    /// Of a topic that is created without a count.
+    pub partitions: u32,
+    /// Whether asking for a missing topic creates it.
+    pub auto_creates: bool,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Self { namespace: "default".into(), partitions: 1, auto_creates: true }
+    }
+}
+
+/// A running gateway. It stops with its node, or when it is dropped.
+pub struct Gateway {
+    addr: String,
+    _stop: DropGuard,
+}
+
+pub(crate) struct Shared {
+    pub(crate) service: Service,
+    pub(crate) config: Config,
+    /// The advertised address of each listener.
+    pub(crate) listeners: Vec<String>,
+    pub(crate) requests: Budget,
+    /// The threads that may decompress at once.
+    pub(crate) decompressors: Budget,
+    pub(crate) deleted: topics::admin::Deleted,
+    pub(crate) brokers: Brokers,
+    pub(crate) topics: topics::Known,
+    pub(crate) groups: groups::Loaded,
+    pub(crate) deadlines: transactions::Deadlines,
+    stop: CancellationToken,
+}
+
+impl Gateway {
+    /// Serves the node's Kafka ports, if it has any.
+    pub fn start(node: &Node, config: Config) -> Option<Self> {
+        let (ports, service) = (node.take_kafka_ports(), node.service().clone());
+        let (addr, stop) = (ports.first()?.advertised.clone(), service.until_stopping());
+        let shared = Arc::new(Shared {
+            service,
+            config,
+            listeners: ports.iter().map(|port| port.advertised.clone()).collect(),
+            requests: Budget::new(REQUEST_BUDGET_BYTES),
+            decompressors: Budget::new(tokio::runtime::Handle::current().metrics().num_workers().max(2)),
+            deleted: Default::default(),
+            brokers: brokers::Brokers::default(),
+            topics: topics::Known::default(),
+            groups: groups::Loaded::default(),
+            deadlines: transactions::Deadlines::default(),
+            stop: stop.clone(),
+        });
+        shared.service.set_gateway(Arc::downgrade(&(Arc::clone(&shared) as Arc<dyn Callable>)));
+        for (listener, mut port) in ports.into_iter().enumerate() {
+            let own = Arc::clone(&shared);
+            shared.spawn(async move {
+                loop {
+                    let accepted = port.accept().await;
+                    own.spawn(connection::serve(Arc::clone(&own), accepted, listener));
+                }
+            });
+        }
+        shared.spawn(brokers::keep_asking(Arc::clone(&shared)));
+        shared.spawn(transactions::keep_deadlines(Arc::clone(&shared)));
+        shared.spawn(groups::keep_expiring(Arc::clone(&shared)));
+        Some(Self { addr, _stop: stop.drop_guard() })
+    }
+
+    /// The advertised address of its first listener.
+    pub fn addr(&self) -> &str {
+        &self.addr
+    }
+}
+
+impl Shared {
+    /// Runs a task until the gateway stops.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.service.spawn_for_gateway(self.stop.clone().run_until_cancelled_owned(Box::pin(task)));
+    }
+}

@@ -1,0 +1,68 @@
+//! Deletes the offsets of deleted topics, and of groups that have been empty for long.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_node::service::Context;
+
+use super::state::{Group, Kind, Live};
+use super::{KIND, offsets, with};
+use crate::fault::Fault;
+use crate::gateway::Shared;
+use crate::ledger;
+use crate::limits::RETENTION_MS;
+
+const INTERVAL: Duration = Duration::from_secs(600);
+
+pub(crate) async fn keep_expiring(gateway: Arc<Shared>) {
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        for (shard, _) in gateway.service.led_shards() {
+            // What fails is tried in the next round.
+            for namespace in
+                gateway.service.ledger_namespaces(shard, &ledger::prefix(KIND)).await.unwrap_or_default()
+            {
+                if let Err(fault) = expire_all(&gateway, namespace).await {
+                    tracing::debug!("failed to expire Kafka offsets: {}", fault.message);
+                }
+            }
+        }
+    }
+}
+
+async fn expire_all(gateway: &Arc<Shared>, namespace: String) -> Result<(), Fault> {
+    let (context, mut all) = (gateway.service.admit_node(namespace)?, Vec::new());
+    ledger::states(&gateway.service, &context, &ledger::prefix(KIND), |_, group: Group| {
+        all.push(group.name)
+    })?;
+    for name in all {
+        expire(gateway, &context, &name).await?;
+    }
+    Ok(())
+}
+
+/// Loading a group also starts the sessions of members that an earlier leader had.
+async fn expire(gateway: &Arc<Shared>, context: &Context, name: &str) -> Result<(), Fault> {
+    let (service, prefix) = (&gateway.service, offsets::committed(name));
+    let is_old = |at_ms: u64| at_ms + RETENTION_MS <= service.time_ms(context);
+    // A share group's progress is in its subscriptions, which only its deletion removes.
+    let is_idle = |live: &Live| {
+        live.state_name() == "Empty" && live.group.kind() != Kind::Share && is_old(live.group.changed_at_ms)
+    };
+    let (was_idle, fence) = with(gateway, context, name, |live| Ok(is_idle(live))).await?;
+    let (mut expired, mut has_others) = (Vec::new(), false);
+    for offset in offsets::read(service, context, &prefix)? {
+        match was_idle && is_old(offset.committed_at_ms) || !offset.is_current(service, context)? {
+            true => expired.push(offset),
+            false => has_others = true,
+        }
+    }
+    offsets::write(service, context, &expired, (None, Some(&prefix)), &[fence]).await?;
+    let delete = |live: &mut Live| {
+        if is_idle(live) && !has_others && live.group.configs.is_empty() {
+            live.delete();
+        }
+        Ok(())
+    };
+    with(gateway, context, name, delete).await.map(drop)
+}

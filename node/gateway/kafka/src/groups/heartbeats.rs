@@ -1,0 +1,275 @@
+//! The protocols in which a heartbeat does everything: consumer groups (KIP-848) and share groups (KIP-932).
+
+use std::collections::BTreeSet;
+
+use kafka_protocol::ResponseError as Code;
+use kafka_protocol::messages::{
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, ShareGroupHeartbeatRequest,
+    ShareGroupHeartbeatResponse, TopicName, consumer_group_heartbeat_response as of_consumer,
+    share_group_heartbeat_response as of_share,
+};
+use quorate_machine::command::Permission;
+use quorate_node::service::{Context, Service};
+use regex_lite::RegexBuilder;
+use uuid::Uuid;
+
+use super::assign::ASSIGNORS;
+use super::state::{Kind, Live, Member, Partition};
+use super::{USE, admit, with};
+use crate::caller::{Caller, permit};
+use crate::cluster::Topic;
+use crate::fault::{Fault, Told as _};
+use crate::limits::ID_BYTES_MAX;
+use crate::topics::is_name;
+use crate::{share, wire::text};
+
+const LEAVES: i32 = -1;
+/// A static member that will be back.
+const PAUSES: i32 = -2;
+const REGEX_BYTES_MAX: usize = 1 << 20;
+
+/// A heartbeat. What is absent has not changed.
+#[derive(Default)]
+struct Beat {
+    id: String,
+    epoch: i32,
+    instance: Option<String>,
+    rebalance_ms: Option<u32>,
+    topics: Option<Vec<String>>,
+    regex: Option<String>,
+    assignor: Option<String>,
+    owned: Option<BTreeSet<Partition>>,
+}
+
+/// The member's epoch and partitions, and the interval of its heartbeats.
+type Answer = (i32, Option<Vec<Partition>>, i32);
+
+/// Sorted partitions by topic.
+pub(super) fn by_topic(partitions: &[Partition]) -> impl Iterator<Item = (Uuid, Vec<i32>)> {
+    let topics = partitions.chunk_by(|one, other| one.topic() == other.topic());
+    topics.map(|all| (all[0].topic(), all.iter().map(|it| it.index).collect()))
+}
+
+fn names(topics: Option<Vec<TopicName>>) -> Option<Vec<String>> {
+    topics.map(|all| BTreeSet::from_iter(all.iter().map(|name| name.to_string())).into_iter().collect())
+}
+
+pub(crate) async fn consumer(
+    caller: &Caller,
+    request: ConsumerGroupHeartbeatRequest,
+) -> ConsumerGroupHeartbeatResponse {
+    let made_up = || Uuid::from_bytes(caller.service().random_id()).to_string();
+    let id = if request.member_id.is_empty() && request.member_epoch == 0 {
+        made_up()
+    } else {
+        request.member_id.to_string()
+    };
+    let owned = request.topic_partitions.map(|all| {
+        all.iter()
+            .flat_map(|it| it.partitions.iter().map(|index| Partition::new(it.topic_id, *index)))
+            .collect()
+    });
+    let beat = Beat {
+        id: id.clone(),
+        epoch: request.member_epoch,
+        instance: request.instance_id.map(|it| it.to_string()),
+        rebalance_ms: request.rebalance_timeout_ms.try_into().ok(),
+        topics: names(request.subscribed_topic_names),
+        regex: request.subscribed_topic_regex.map(|it| it.to_string()),
+        assignor: request.server_assignor.map(|it| it.to_string()),
+        owned,
+    };
+    let done =
+        heartbeat(caller, &request.group_id, Kind::Consumer, beat).await.map_err(Fault::of_coordinator);
+    let (error_code, error_message, member_id) =
+        (done.code(), done.message(), done.is_ok().then(|| id.into()));
+    let (member_epoch, assigned, heartbeat_interval_ms) = done.unwrap_or_default();
+    let listed = |(topic_id, partitions)| build!(of_consumer::TopicPartitions { topic_id, partitions });
+    let assignment = assigned.map(|all| {
+        build!(of_consumer::Assignment { topic_partitions: by_topic(&all).map(listed).collect() })
+    });
+    build!(ConsumerGroupHeartbeatResponse {
+        error_code,
+        error_message,
+        member_id,
+        member_epoch,
+        heartbeat_interval_ms,
+        assignment
+    })
+}
+
+pub(crate) async fn share(
+    caller: &Caller,
+    request: ShareGroupHeartbeatRequest,
+) -> ShareGroupHeartbeatResponse {
+    let (id, topics) = (request.member_id.to_string(), names(request.subscribed_topic_names));
+    let beat = Beat { id, epoch: request.member_epoch, topics, ..Beat::default() };
+    let done = heartbeat(caller, &request.group_id, Kind::Share, beat).await.map_err(Fault::of_coordinator);
+    let (error_code, error_message, member_id) =
+        (done.code(), done.message(), Some(text(&request.member_id)));
+    let (member_epoch, assigned, heartbeat_interval_ms) = done.unwrap_or_default();
+    let listed = |(topic_id, partitions)| build!(of_share::TopicPartitions { topic_id, partitions });
+    let assignment = assigned
+        .map(|all| build!(of_share::Assignment { topic_partitions: by_topic(&all).map(listed).collect() }));
+    build!(ShareGroupHeartbeatResponse {
+        error_code,
+        error_message,
+        member_id,
+        member_epoch,
+        heartbeat_interval_ms,
+        assignment
+    })
+}
+
+async fn heartbeat(caller: &Caller, name: &str, kind: Kind, beat: Beat) -> Result<Answer, Fault> {
+    if name.is_empty() || !(1..=ID_BYTES_MAX).contains(&beat.id.len()) {
+        return Err(Fault::new(Code::InvalidRequest, "the group id or the member id is empty or too long"));
+    }
+    if beat.assignor.as_ref().is_some_and(|it| !ASSIGNORS.contains(&it.as_str())) {
+        return Err(Fault::new(Code::UnsupportedAssignor, "the assignors are uniform and range"));
+    }
+    let (service, context) = (caller.service(), admit(caller, USE, name).await?);
+    let mut to_share = None;
+    let work = |live: &mut Live| {
+        if !live.become_a(kind) {
+            return Err(Fault::new(Code::GroupIdNotFound, "the group is in use with another protocol"));
+        }
+        let (id, answer) = (beat.id.clone(), live.beat(beat, &caller.client_id, (service, &context))?);
+        let member = live.group.members.get(&id).filter(|_| kind == Kind::Share);
+        to_share = member.map(|it| (it.matched.clone(), live.group.configs.clone()));
+        Ok(answer)
+    };
+    let (answer, _) = with(&caller.gateway, &context, name, work).await?;
+    let (topics, configs) = to_share.unwrap_or_default();
+    for topic in topics {
+        let is_new = match share::subscribe(service, &context, (name, &topic), &configs).await {
+            // It has just been deleted. The client would take this error as fatal.
+            Err(fault) if fault.code == Code::UnknownTopicOrPartition => false,
+            done => done?,
+        };
+        if is_new {
+            let note = |live: &mut Live| {
+                live.group.shared.retain(|known| *known != topic);
+                live.group.shared.push(topic);
+                live.store();
+                Ok(())
+            };
+            with(&caller.gateway, &context, name, note).await?;
+        }
+    }
+    Ok(answer)
+}
+
+/// The topics that a member subscribes to, and that exist, by name.
+fn matched(member: &Member, (service, context): (&Service, &Context)) -> Result<Vec<Topic>, Fault> {
+    let may_read = |name: &str| permit(context, Permission::Consume, name);
+    member.topics.iter().try_for_each(|name| may_read(name))?;
+    let mut logs = Vec::new();
+    if !member.regex.is_empty() {
+        let regex = RegexBuilder::new(&format!("^(?:{})$", member.regex)).size_limit(REGEX_BYTES_MAX).build();
+        let regex = regex.map_err(|error| Fault::new(Code::InvalidRegularExpression, error.to_string()))?;
+        logs = service.logs(context)?;
+        logs.retain(|log| regex.is_match(&log.name) && may_read(&log.name).is_ok());
+    }
+    for name in member.topics.iter().filter(|name| is_name(name)) {
+        match service.log(context, name).map_err(Fault::from) {
+            Err(fault) if fault.code == Code::UnknownTopicOrPartition => {}
+            log => logs.push(log?),
+        }
+    }
+    let mut topics = Vec::from_iter(logs.iter().filter(|log| is_name(&log.name)).map(Topic::of));
+    topics.sort_by(|one, other| one.name.cmp(&other.name));
+    topics.dedup();
+    Ok(topics)
+}
+
+impl Live {
+    fn beat(&mut self, beat: Beat, client_id: &str, reads: (&Service, &Context)) -> Result<Answer, Fault> {
+        let (id, prefix) =
+            (beat.id.as_str(), if self.group.kind() == Kind::Share { "share" } else { "consumer" });
+        let [session_ms, interval_ms] = ["session.timeout.ms", "heartbeat.interval.ms"]
+            .map(|it| self.configs().number(&format!("{prefix}.{it}")));
+        let (mut member, replaced) = self.find_member(&beat)?;
+        if beat.epoch < 0 {
+            match beat.epoch == PAUSES && member.instance.is_some() {
+                true => self.pause(id, member),
+                false => self.remove(id),
+            }
+            return Ok((beat.epoch.min(LEAVES), None, 0));
+        }
+        let before = (member.matched.clone(), member.assignor.clone());
+        member.topics = beat.topics.unwrap_or(member.topics);
+        member.regex = beat.regex.unwrap_or(member.regex);
+        member.assignor = beat.assignor.unwrap_or(member.assignor);
+        member.rebalance_ms = beat.rebalance_ms.unwrap_or(member.rebalance_ms);
+        (member.session_ms, member.client_id) = (session_ms as u32, client_id.into());
+        let topics = matched(&member, reads)?;
+        member.matched = topics.iter().map(|topic| topic.name.clone()).collect();
+        let known = replaced.as_deref().unwrap_or(id);
+        let mut is_changed = !self.group.members.contains_key(known)
+            || (&before.0, &before.1) != (&member.matched, &member.assignor);
+        if self.group.members.get(id) != Some(&member) {
+            self.check_room(known, &member)?;
+            replaced.inspect(|old| drop(self.forget(old, Code::FencedInstanceId)));
+            self.group.members.insert(id.into(), member);
+            self.group.protocol_type = prefix.into();
+            self.store();
+        }
+        for topic in topics {
+            match self.group.topics.binary_search_by(|known| known.name.cmp(&topic.name)) {
+                Ok(at) if self.group.topics[at] == topic => continue,
+                Ok(at) => self.group.topics[at] = topic,
+                Err(at) => self.group.topics.insert(at, topic),
+            }
+            is_changed = true;
+        }
+        if is_changed {
+            self.reassign();
+        }
+        self.reconcile(id, beat.owned.as_ref());
+        let member = self.touch(id, None)?;
+        Ok((member.epoch, Some(member.assigned.clone()), interval_ms as i32))
+    }
+
+    /// The member that has sent a heartbeat, and the id of the static member that it replaces.
+    fn find_member(&mut self, beat: &Beat) -> Result<(Member, Option<String>), Fault> {
+        if beat.epoch != 0 {
+            let member = self.touch(&beat.id, beat.instance.as_deref())?;
+            let is_assigned = |it: &Partition| member.assigned.binary_search(it).is_ok();
+            // It may have missed the answer that raised its epoch.
+            let is_behind =
+                beat.epoch == member.previous_epoch && beat.owned.iter().flatten().all(is_assigned);
+            let is_current = beat.epoch < 0 || beat.epoch == member.epoch || is_behind;
+            return if is_current { Ok((member.clone(), None)) } else { Err(Code::FencedMemberEpoch.into()) };
+        }
+        let replaced = self.holder_of(beat.instance.as_deref()).filter(|holder| *holder != beat.id);
+        let known =
+            self.group.members.get(replaced.as_ref().unwrap_or(&beat.id)).cloned().unwrap_or_default();
+        if replaced.is_some() && known.epoch != PAUSES {
+            return Err(Code::UnreleasedInstanceId.into());
+        }
+        // Whoever joins owns nothing.
+        let (assigned, revoking) = Default::default();
+        Ok((
+            Member {
+                instance: beat.instance.clone(),
+                epoch: 0,
+                previous_epoch: 0,
+                assigned,
+                revoking,
+                ..known
+            },
+            replaced,
+        ))
+    }
+
+    /// Its target stays reserved until its session ends.
+    fn pause(&mut self, id: &str, member: Member) {
+        self.revocations.remove(id);
+        self.group.members.insert(
+            id.into(),
+            Member { epoch: PAUSES, assigned: Vec::new(), revoking: Vec::new(), ..member },
+        );
+        self.store();
+    }
+}

@@ -1,0 +1,53 @@
+//! Compares committed offsets with the ends of their partitions, for the command line, the console and metrics.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use quorate_node::service::Context;
+use quorate_node::service::error::QueryError;
+use quorate_node::service::logs::GroupOffset;
+use quorate_terms::names::KAFKA_OFFSET_PREFIX;
+
+use super::offsets::{Offset, committed};
+use super::{LOOK, permit};
+use crate::cluster;
+use crate::gateway::Shared;
+
+const OFFSETS_MAX: usize = 20_000;
+
+/// The offsets of one group or of all that the caller may see, and whether there are more.
+pub(crate) async fn offsets(
+    gateway: Arc<Shared>,
+    context: Context,
+    group: String,
+) -> Result<(Vec<GroupOffset>, bool), QueryError> {
+    let (service, prefix) =
+        (&gateway.service, if group.is_empty() { KAFKA_OFFSET_PREFIX.into() } else { committed(&group) });
+    let (mut all, mut after, mut has_more) = (Vec::<Offset>::new(), String::new(), true);
+    while has_more && all.len() < OFFSETS_MAX {
+        let page = service.ledger(&context, &prefix, &after)?;
+        (after, has_more) =
+            (page.entries.last().map(|last| last.key.clone()).unwrap_or_default(), page.has_more);
+        let is_visible = |it: &Offset| {
+            permit(&context, LOOK, &it.group).is_ok() && it.is_current(service, &context) == Ok(true)
+        };
+        all.extend(
+            page.entries
+                .iter()
+                .filter_map(|entry| serde_json::from_slice(&entry.value).ok())
+                .filter(is_visible),
+        );
+        tokio::task::yield_now().await;
+    }
+    let partitions = BTreeSet::from_iter(all.iter().map(|it| (it.topic.clone(), it.partition as u32)));
+    let ends = cluster::ends(&gateway, context.namespace(), partitions).await;
+    let compared = |Offset { group, topic, partition, offset, .. }| {
+        let bounds = ends.get(&(topic.clone(), partition as u32));
+        // What retention has deleted is no longer waiting.
+        let lag = bounds.map(|(start, end)| end.saturating_sub(offset.max(0).cast_unsigned().max(*start)));
+        GroupOffset { group, topic, partition: partition as u32, offset, end: bounds.map(|it| it.1), lag }
+    };
+    let mut all = Vec::from_iter(all.into_iter().map(compared));
+    all.sort();
+    Ok((all, has_more))
+}

@@ -1,0 +1,187 @@
+//! The coordinator of groups, on the leader of their namespace's home.
+//!
+//! Heartbeats stay in memory. Members and assignments are stored before anybody is told, so a new leader
+//! continues without a rebalance. `classic` and `heartbeats` are the two protocols.
+
+pub(crate) mod admin;
+mod assign;
+mod classic;
+mod expiry;
+pub(crate) mod heartbeats;
+pub(crate) mod lag;
+pub(crate) mod offsets;
+pub(crate) mod requests;
+mod state;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::ResponseError as Code;
+use prost::Message as _;
+use quorate_budget::{Budget, Permit};
+use quorate_machine::command::Permission;
+use quorate_node::service::Context;
+use quorate_node::service::logs::LedgerWrite;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+
+use crate::caller::{Caller, permit_key};
+use crate::fault::Fault;
+use crate::gateway::Shared;
+use crate::ledger::{self, Place};
+use crate::limits::{GROUP_BUDGET_BYTES, ID_BYTES_MAX};
+pub(crate) use expiry::keep_expiring;
+pub(crate) use state::Committer;
+use state::Live;
+
+/// The kind of state in the ledger.
+const KIND: &str = "group";
+/// A group without members leaves memory after this long.
+const IDLE_FOR: Duration = Duration::from_secs(5);
+/// What a group takes in memory besides its state.
+const OVERHEAD_BYTES: usize = 4096;
+
+/// Who may use a group, and who may only look at it.
+pub(crate) const USE: &[Permission] = &[Permission::Consume];
+const LOOK: &[Permission] = &[Permission::Consume, Permission::Peek, Permission::Manage];
+
+/// The groups in memory, by namespace and name.
+pub(crate) struct Loaded {
+    slots: parking_lot::Mutex<BTreeMap<(String, String), Arc<Slot>>>,
+    budget: Budget,
+}
+
+impl Default for Loaded {
+    fn default() -> Self {
+        Self { slots: Default::default(), budget: Budget::new(GROUP_BUDGET_BYTES) }
+    }
+}
+
+#[derive(Default)]
+struct Slot {
+    /// Empty unless it matches what is stored.
+    held: tokio::sync::Mutex<Option<Held>>,
+    changed: Notify,
+}
+
+struct Held {
+    /// The shard and the term in which it was loaded.
+    term: (u32, u64),
+    place: Place,
+    live: Live,
+    permit: Permit,
+}
+
+/// The key and version of a group's state. A write that requires them fails once the group has changed.
+pub(crate) type Fence = (String, u64);
+
+pub(crate) fn permit(context: &Context, any_of: &[Permission], name: &str) -> Result<(), Fault> {
+    if name.len() > ID_BYTES_MAX {
+        return Err(Code::InvalidGroupId.into());
+    }
+    permit_key(context, any_of, &format!("kafka/group/{name}"), Code::GroupAuthorizationFailed)
+}
+
+/// Admits a request for a group.
+async fn admit(caller: &Caller, any_of: &[Permission], name: &str) -> Result<Context, Fault> {
+    let context = caller.admit().await?;
+    caller.service().term(&context)?;
+    permit(&context, any_of, name).map(|()| context)
+}
+
+/// Works on a group, and stores it if it has changed.
+async fn with<T>(
+    gateway: &Arc<Shared>,
+    context: &Context,
+    name: &str,
+    work: impl FnOnce(&mut Live) -> Result<T, Fault>,
+) -> Result<(T, Fence), Fault> {
+    let slot = slot(gateway, context, name)?;
+    let mut guard = slot.held.lock().await;
+    // If the caller goes away or the write fails, the next request loads it again.
+    let mut held = load(gateway, context, name, guard.take()).await?;
+    let done = work(&mut held.live);
+    save(gateway, context, &mut held).await?;
+    let fence = guard.insert(held).place.unchanged();
+    slot.changed.notify_one();
+    done.map(|done| (done, fence))
+}
+
+fn slot(gateway: &Arc<Shared>, context: &Context, name: &str) -> Result<Arc<Slot>, Fault> {
+    let (key, mut slots) = ((context.namespace().to_owned(), name.to_owned()), gateway.groups.slots.lock());
+    if let Some(slot) = slots.get(&key) {
+        return Ok(Arc::clone(slot));
+    }
+    let (slot, own) = (Arc::<Slot>::default(), gateway.service.admit_node(key.0.clone())?);
+    gateway.spawn(keep_time(Arc::clone(gateway), own, key.clone(), Arc::clone(&slot)));
+    Ok(Arc::clone(slots.entry(key).or_insert(slot)))
+}
+
+async fn load(gateway: &Shared, context: &Context, name: &str, known: Option<Held>) -> Result<Held, Fault> {
+    let (service, share) = (&gateway.service, gateway.groups.budget.share(context.namespace()));
+    let term = (context.shard(), service.term(context)?);
+    let mut held = match known.filter(|held| held.term == term) {
+        Some(held) => held,
+        None => {
+            service.catch_up(context).await?;
+            let (place, group, _) = ledger::load::<state::Group>(service, context, (KIND, name))?;
+            let permit = share
+                .try_acquire(OVERHEAD_BYTES + group.encoded_len())
+                .ok_or(Code::CoordinatorLoadInProgress)?;
+            Held { term, live: Live::new(name, group, place.version != 0, share), place, permit }
+        }
+    };
+    (held.live.now, held.live.now_ms) = (Instant::now(), service.time_ms(context));
+    held.live.advance();
+    Ok(held)
+}
+
+async fn save(gateway: &Shared, context: &Context, held: &mut Held) -> Result<(), Fault> {
+    let live = &mut held.live;
+    if std::mem::take(&mut live.has_grown) || live.is_dirty {
+        held.permit = gateway
+            .groups
+            .budget
+            .share(context.namespace())
+            .charge(OVERHEAD_BYTES + live.group.encoded_len());
+    }
+    if std::mem::take(&mut live.is_dirty) {
+        held.place.save(&gateway.service, context, (&live.stored(), 0), LedgerWrite::default()).await?;
+    }
+    live.answer_syncs();
+    Ok(())
+}
+
+/// Ends sessions and rebalances on time, and frees a group that is idle.
+async fn keep_time(gateway: Arc<Shared>, context: Context, key: (String, String), slot: Arc<Slot>) {
+    loop {
+        let deadline = {
+            let mut guard = slot.held.lock().await;
+            if let Some(known) = guard.take()
+                && let Ok(mut held) = load(&gateway, &context, &key.1, Some(known)).await
+                && save(&gateway, &context, &mut held).await.is_ok()
+            {
+                *guard = Some(held);
+            }
+            guard.as_ref().and_then(|held| held.live.deadline())
+        };
+        let changed = slot.changed.notified();
+        if let Some(deadline) = deadline {
+            let deposed = gateway.service.deposed(&context);
+            let _ = timeout_at(deadline, futures::future::select(Box::pin(changed), Box::pin(deposed))).await;
+        } else if timeout_at(Instant::now() + IDLE_FOR, changed).await.is_err() {
+            let mut slots = gateway.groups.slots.lock();
+            // Only the map and this task have it.
+            if Arc::strong_count(&slot) == 2
+                && slot
+                    .held
+                    .try_lock()
+                    .is_ok_and(|it| it.as_ref().is_none_or(|it| it.live.deadline().is_none()))
+            {
+                slots.remove(&key);
+                return;
+            }
+        }
+    }
+}

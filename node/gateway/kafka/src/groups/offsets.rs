@@ -1,0 +1,379 @@
+//! Committed offsets. Each is a key of the ledger, with a JSON value.
+//!
+//! A transaction keeps its offsets under keys of their own until it is decided.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kafka_protocol::ResponseError as Code;
+use kafka_protocol::messages::offset_commit_response::{
+    OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+};
+use kafka_protocol::messages::offset_delete_response::{
+    OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
+};
+use kafka_protocol::messages::offset_fetch_response::{
+    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
+    OffsetFetchResponseTopic, OffsetFetchResponseTopics,
+};
+use kafka_protocol::messages::{
+    OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest,
+    OffsetFetchResponse,
+};
+use kafka_protocol::protocol::StrBytes;
+use quorate_machine::command::{Permission, Put};
+use quorate_machine::limits::TRANSACTION_PARTS_MAX;
+use quorate_node::service::logs::LedgerWrite;
+use quorate_node::service::{Context, Service};
+use quorate_terms::names::KAFKA_OFFSET_PREFIX;
+
+use super::state::{Kind, Live};
+use super::{Committer, Fence, LOOK, USE, admit, permit, with};
+use crate::caller::{self, Caller};
+use crate::fault::{Fault, Told as _};
+use crate::ledger::{self, hashed};
+use crate::limits::OFFSET_METADATA_BYTES_MAX;
+use crate::topics::is_name;
+use crate::wire::{text, topic_name};
+
+/// Keys in one write. Each may replace a pending one, and the conditions count too.
+const KEYS_AT_ONCE: usize = TRANSACTION_PARTS_MAX / 2 - 2;
+/// How often a commit is repeated because its group has changed meanwhile.
+const ATTEMPTS_MAX: u32 = 5;
+
+/// A committed offset.
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
+#[serde(default)]
+pub(crate) struct Offset {
+    pub(super) group: String,
+    pub(super) topic: String,
+    pub(super) partition: i32,
+    pub(super) offset: i64,
+    leader_epoch: i32,
+    metadata: String,
+    /// See [`quorate_machine::read::LogInfo::origin`].
+    origin: u64,
+    pub(super) committed_at_ms: u64,
+}
+
+impl Offset {
+    pub(crate) fn new(
+        topic: &str,
+        partition: i32,
+        (offset, leader_epoch): (i64, i32),
+        metadata: Option<&StrBytes>,
+    ) -> Self {
+        let metadata = metadata.map(ToString::to_string).unwrap_or_default();
+        Self { topic: topic.into(), partition, offset, leader_epoch, metadata, ..Self::default() }
+    }
+
+    /// Its key under a prefix.
+    fn key(&self, prefix: &str) -> String {
+        format!("{prefix}{}/{}", hashed(&self.topic), self.partition)
+    }
+
+    /// Whether its topic is still the one that it was committed for, as far as the caller may know.
+    pub(super) fn is_current(&self, service: &Service, context: &Context) -> Result<bool, Fault> {
+        match service.log(context, &self.topic).map_err(Fault::from) {
+            Err(fault)
+                if [Code::UnknownTopicOrPartition, Code::TopicAuthorizationFailed].contains(&fault.code) =>
+            {
+                Ok(false)
+            }
+            log => Ok(log?.origin == self.origin),
+        }
+    }
+}
+
+pub(super) fn committed(group: &str) -> String {
+    format!("{KAFKA_OFFSET_PREFIX}{}/", hashed(group))
+}
+
+/// The prefix of a group's offsets in the transactions of one producer, or of all.
+fn pending(group: &str, producer: Option<i64>) -> String {
+    format!(
+        "{}{}/{}",
+        ledger::prefix("pending"),
+        hashed(group),
+        producer.map(|it| format!("{it}/")).unwrap_or_default()
+    )
+}
+
+pub(super) fn read(service: &Service, context: &Context, prefix: &str) -> Result<Vec<Offset>, Fault> {
+    let mut all = Vec::new();
+    ledger::scan(service, context, prefix, |entry| all.extend(serde_json::from_slice(&entry.value).ok()))?;
+    Ok(all)
+}
+
+/// Puts offsets under one prefix and deletes them under another, unless a fence has changed.
+pub(super) async fn write(
+    service: &Service,
+    context: &Context,
+    offsets: &[Offset],
+    (to, from): (Option<&str>, Option<&str>),
+    fences: &[Fence],
+) -> Result<(), Fault> {
+    let write_some = |some: &[Offset]| {
+        let put = |it: &Offset| {
+            let put = to.map(|to| Put {
+                key: it.key(to),
+                value: serde_json::to_vec(it).unwrap_or_default().into(),
+                ..Put::default()
+            });
+            put.into_iter().chain(from.map(|from| Put { key: it.key(from), delete: true, ..Put::default() }))
+        };
+        let puts = some.iter().flat_map(put).collect();
+        service
+            .write_ledger(context, LedgerWrite { requires: fences.to_vec(), puts, ..LedgerWrite::default() })
+    };
+    futures::future::try_join_all(Vec::from_iter(offsets.chunks(KEYS_AT_ONCE).map(write_some))).await?;
+    Ok(())
+}
+
+/// Commits offsets, or with a producer and the fence of its transaction keeps them pending. Returns the error
+/// code of each.
+pub(crate) async fn store(
+    caller: &Caller,
+    (group, by): (&str, Committer<'_>),
+    offsets: Vec<Offset>,
+    transaction: Option<(i64, Fence)>,
+) -> Result<Vec<i16>, Fault> {
+    let (service, context) = (caller.service(), admit(caller, USE, group).await?);
+    let is_unknown = |it: &Offset| service.log(&context, &it.topic).is_err();
+    if offsets.iter().any(is_unknown) {
+        service.catch_up(&context).await?;
+    }
+    let (mut codes, mut valid) = (Vec::new(), BTreeMap::new());
+    for offset in offsets {
+        let check = || {
+            caller::permit(&context, Permission::Consume, &offset.topic)?;
+            let log = service.log(
+                &context,
+                if is_name(&offset.topic) { &offset.topic } else { Err(Code::UnknownTopicOrPartition)? },
+            )?;
+            match offset.metadata.len() {
+                _ if !(0..log.partitions as i32).contains(&offset.partition) => {
+                    Err(Code::UnknownTopicOrPartition.into())
+                }
+                0..=OFFSET_METADATA_BYTES_MAX => Ok(log.origin),
+                _ => Err(Code::OffsetMetadataTooLarge.into()),
+            }
+        };
+        let checked = check().map_err(Fault::of_coordinator);
+        codes.push(checked.code());
+        let complete = |origin| Offset {
+            group: group.into(),
+            origin,
+            committed_at_ms: service.time_ms(&context),
+            ..offset
+        };
+        valid.extend(checked.map(complete).map(|it| (it.key(""), it)));
+    }
+    let (valid, mut attempts) = (Vec::from_iter(valid.into_values()), 0);
+    let prefix = transaction
+        .as_ref()
+        .map_or_else(|| committed(group), |(producer, _)| pending(group, Some(*producer)));
+    loop {
+        let (_, fence) = with(&caller.gateway, &context, group, |live| live.check_commit(by)).await?;
+        let fences = Vec::from_iter(transaction.iter().map(|it| it.1.clone()).chain([fence]));
+        attempts += 1;
+        match write(service, &context, &valid, (Some(&prefix), None), &fences).await {
+            Err(fault) if fault.is_conflict() && attempts < ATTEMPTS_MAX => {}
+            done => return done.map(|()| codes),
+        }
+    }
+}
+
+/// Commits or discards the pending offsets of a transaction that is decided.
+pub(crate) async fn resolve(
+    service: &Service,
+    context: &Context,
+    (group, producer): (&str, i64),
+    commits: bool,
+    fence: Fence,
+) -> Result<(), Fault> {
+    let (from, to) = (pending(group, Some(producer)), committed(group));
+    write(service, context, &read(service, context, &from)?, (commits.then_some(&to), Some(&from)), &[fence])
+        .await
+}
+
+/// The code of each offset, or the same for all.
+pub(crate) fn codes(stored: Result<Vec<i16>, Fault>) -> impl FnMut() -> i16 {
+    let stored = stored.map_err(Fault::of_coordinator);
+    let (for_all, mut each) = (stored.code(), stored.unwrap_or_default().into_iter());
+    move || each.next().unwrap_or(for_all)
+}
+
+pub(crate) async fn commit(caller: &Caller, request: OffsetCommitRequest) -> OffsetCommitResponse {
+    let mut offsets = Vec::new();
+    for topic in &request.topics {
+        offsets.extend(topic.partitions.iter().map(|it| {
+            Offset::new(
+                &topic.name,
+                it.partition_index,
+                (it.committed_offset, it.committed_leader_epoch),
+                it.committed_metadata.as_ref(),
+            )
+        }));
+    }
+    let (generation, instance) =
+        (request.generation_id_or_member_epoch, request.group_instance_id.as_deref());
+    let by = Committer { generation, member: &request.member_id, instance, is_transactional: false };
+    let (mut next, mut topics) =
+        (codes(store(caller, (&request.group_id, by), offsets, None).await), Vec::new());
+    for topic in request.topics {
+        let each = topic.partitions.iter().map(|it| {
+            build!(OffsetCommitResponsePartition { partition_index: it.partition_index, error_code: next() })
+        });
+        topics.push(build!(OffsetCommitResponseTopic { name: topic.name, partitions: each.collect() }));
+    }
+    build!(OffsetCommitResponse { topics })
+}
+
+/// By topic: each offset with its error code.
+type Found = BTreeMap<String, Vec<(Offset, i16)>>;
+
+async fn find(
+    caller: &Caller,
+    group: &str,
+    wanted: Option<&[(&str, &[i32])]>,
+    needs_stable: bool,
+) -> Result<Found, Fault> {
+    let (service, context) = (caller.service(), caller.home().await?);
+    permit(&context, LOOK, group)?;
+    // First, so that an offset that is committed meanwhile is seen in one of the two places.
+    let unstable = if needs_stable { read(service, &context, &pending(group, None))? } else { Vec::new() };
+    let unstable = BTreeSet::from_iter(unstable.into_iter().map(|it| (it.topic, it.partition)));
+    let mut known = BTreeMap::new();
+    for offset in read(service, &context, &committed(group))? {
+        if offset.is_current(service, &context)? {
+            known.insert((offset.topic.clone(), offset.partition), offset);
+        }
+    }
+    let keys: BTreeSet<_> = match wanted {
+        Some(all) => {
+            all.iter().flat_map(|(topic, each)| each.iter().map(|it| ((*topic).to_owned(), *it))).collect()
+        }
+        None => known.keys().cloned().collect(),
+    };
+    let mut found = Found::new();
+    for key in keys {
+        let code = if unstable.contains(&key) { Code::UnstableOffsetCommit.code() } else { 0 };
+        let offset = known
+            .remove(&key)
+            .filter(|_| code == 0)
+            .unwrap_or_else(|| Offset::new("", key.1, (-1, -1), None));
+        found.entry(key.0).or_default().push((offset, code));
+    }
+    Ok(found)
+}
+
+/// The two generations of the request have types that differ only in their names.
+macro_rules! fetch_group {
+    ($caller:expr, $request:expr, $asked:expr, $topic:ident, $partition:ident) => {{
+        let wanted = $asked
+            .topics
+            .as_ref()
+            .map(|all| Vec::from_iter(all.iter().map(|it| (it.name.as_str(), &it.partition_indexes[..]))));
+        let found = find($caller, &$asked.group_id, wanted.as_deref(), $request.require_stable)
+            .await
+            .map_err(Fault::of_coordinator);
+        let code = found.code();
+        // Version 1 has no place for an error but the partitions.
+        let failed = wanted.iter().flatten().filter(|_| $caller.version < 2).map(|(topic, all)| {
+            ((*topic).to_owned(), all.iter().map(|it| (Offset::new("", *it, (-1, -1), None), code)).collect())
+        });
+        let partition = |(it, error_code): (Offset, i16)| {
+            build!($partition {
+                partition_index: it.partition,
+                committed_offset: it.offset,
+                committed_leader_epoch: it.leader_epoch,
+                metadata: Some(text(&it.metadata)),
+                error_code,
+            })
+        };
+        let topic = |(name, all): (String, Vec<_>)| {
+            build!($topic { name: topic_name(&name), partitions: all.into_iter().map(partition).collect() })
+        };
+        (code, found.unwrap_or_else(|_| failed.collect()).into_iter().map(topic).collect())
+    }};
+}
+
+pub(crate) async fn fetch(caller: &Caller, request: OffsetFetchRequest) -> OffsetFetchResponse {
+    if caller.version < 8 {
+        let (error_code, topics) =
+            fetch_group!(caller, request, request, OffsetFetchResponseTopic, OffsetFetchResponsePartition);
+        return build!(OffsetFetchResponse { error_code, topics });
+    }
+    let (mut groups, mut seen) = (Vec::new(), BTreeSet::new());
+    for asked in request.groups.iter().filter(|it| seen.insert(it.group_id.as_str())) {
+        let (error_code, topics) =
+            fetch_group!(caller, request, asked, OffsetFetchResponseTopics, OffsetFetchResponsePartitions);
+        groups.push(build!(OffsetFetchResponseGroup {
+            group_id: asked.group_id.clone(),
+            error_code,
+            topics
+        }));
+    }
+    build!(OffsetFetchResponse { groups })
+}
+
+/// The topics that a group's members consume.
+fn subscribed(live: &mut Live) -> Result<BTreeSet<String>, Fault> {
+    if live.state_name() == "Dead" {
+        return Err(Code::GroupIdNotFound.into());
+    }
+    let mut all = BTreeSet::new();
+    for member in live.group.members.values() {
+        let is_consumer = live.group.kind() == Kind::Classic && live.group.protocol_type == "consumer";
+        match member.subscription().filter(|_| is_consumer) {
+            Some(topics) => all.extend(topics.into_iter().map(str::to_owned)),
+            None if live.group.kind() == Kind::Consumer => {
+                all.extend(member.topics.iter().chain(&member.matched).cloned())
+            }
+            None => return Err(Code::NonEmptyGroup.into()),
+        }
+    }
+    Ok(all)
+}
+
+pub(crate) async fn delete(caller: &Caller, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
+    let delete = async {
+        let (service, group) = (caller.service(), request.group_id.as_str());
+        let context = admit(caller, USE, group).await?;
+        let ((in_use, fence), mut topics, mut offsets) =
+            (with(&caller.gateway, &context, group, subscribed).await?, Vec::new(), BTreeMap::new());
+        for topic in &request.topics {
+            let allowed = caller::permit(&context, Permission::Consume, &topic.name)
+                .and_then(|()| Ok(service.log(&context, &topic.name)?));
+            let error_code = if in_use.contains(topic.name.as_str()) {
+                Code::GroupSubscribedToTopic.code()
+            } else {
+                allowed.code()
+            };
+            let indexes = || topic.partitions.iter().map(|it| it.partition_index);
+            offsets.extend(
+                indexes()
+                    .filter(|_| error_code == 0)
+                    .map(|it| Offset::new(&topic.name, it, (-1, -1), None))
+                    .map(|it| (it.key(""), it)),
+            );
+            let partitions = indexes()
+                .map(|partition_index| build!(OffsetDeleteResponsePartition { partition_index, error_code }));
+            topics.push(build!(OffsetDeleteResponseTopic {
+                name: topic.name.clone(),
+                partitions: partitions.collect()
+            }));
+        }
+        write(
+            service,
+            &context,
+            &Vec::from_iter(offsets.into_values()),
+            (None, Some(&committed(group))),
+            &[fence],
+        )
+        .await?;
+        Ok(topics)
+    };
+    let done = delete.await.map_err(Fault::of_coordinator);
+    build!(OffsetDeleteResponse { error_code: done.code(), topics: done.unwrap_or_default() })
+}

@@ -1,0 +1,144 @@
+//! The requests of the classic group protocol.
+
+use bytes::Bytes;
+use kafka_protocol::ResponseError as Code;
+use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
+use kafka_protocol::messages::leave_group_request::MemberIdentity;
+use kafka_protocol::messages::leave_group_response::MemberResponse;
+use kafka_protocol::messages::{
+    HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
+    LeaveGroupResponse, SyncGroupRequest, SyncGroupResponse,
+};
+use tokio::sync::oneshot::Receiver;
+
+use super::classic::{Join, Joined};
+use super::state::{Live, Member, Protocol};
+use super::{USE, admit, with};
+use crate::caller::Caller;
+use crate::fault::{Fault, Told as _};
+use crate::limits::{ID_BYTES_MAX, SESSION_TIMEOUT_MS};
+use crate::wire::text;
+
+/// Works on a group for one of its members.
+pub(super) async fn as_member<T>(
+    caller: &Caller,
+    name: &str,
+    work: impl FnOnce(&mut Live) -> Result<T, Fault>,
+) -> Result<T, Fault> {
+    if name.is_empty() {
+        return Err(Code::InvalidGroupId.into());
+    }
+    let done = async { with(&caller.gateway, &admit(caller, USE, name).await?, name, work).await };
+    done.await.map(|(done, _)| done).map_err(Fault::of_coordinator)
+}
+
+/// A coordinator that loses its leadership drops its waiters.
+async fn answer<T>(waits: Result<Receiver<Result<T, Code>>, Fault>) -> Result<T, Fault> {
+    Ok(waits?.await.unwrap_or(Err(Code::NotCoordinator))?)
+}
+
+pub(crate) async fn join(caller: &Caller, request: JoinGroupRequest) -> JoinGroupResponse {
+    let (instance, is_new) =
+        (request.group_instance_id.map(|it| it.to_string()), request.member_id.is_empty());
+    let made_up = || {
+        let unique = uuid::Uuid::from_bytes(caller.service().random_id());
+        format!("{}-{unique}", instance.as_ref().unwrap_or(&caller.client_id))
+    };
+    let id = if is_new { made_up() } else { request.member_id.to_string() };
+    let (session_ms, rebalance_ms) = (request.session_timeout_ms, request.rebalance_timeout_ms);
+    let protocols = request
+        .protocols
+        .iter()
+        .map(|it| Protocol { name: it.name.to_string(), metadata: Bytes::copy_from_slice(&it.metadata) });
+    let member = Member {
+        instance,
+        client_id: caller.client_id.clone(),
+        session_ms: session_ms as u32,
+        rebalance_ms: if rebalance_ms < 0 { session_ms } else { rebalance_ms } as u32,
+        protocols: protocols.collect(),
+        ..Member::default()
+    };
+    let join = Join {
+        id: id.clone(),
+        is_new,
+        member,
+        protocol_type: request.protocol_type.to_string(),
+        version: caller.version,
+    };
+    let joined = match () {
+        () if !SESSION_TIMEOUT_MS.contains(&session_ms) => Err(Code::InvalidSessionTimeout.into()),
+        () if id.len() > ID_BYTES_MAX || request.protocols.len() > 64 => Err(Code::InvalidRequest.into()),
+        () => answer(as_member(caller, &request.group_id, |live| live.join(join)).await).await,
+    };
+    let error_code = joined.code();
+    let member = if error_code == Code::MemberIdRequired.code() { id } else { request.member_id.to_string() };
+    let joined = joined.unwrap_or_else(|_| Joined { member, generation: -1, ..Joined::default() });
+    let listed = |(id, instance, metadata): (String, Option<String>, _)| {
+        build!(JoinGroupResponseMember {
+            member_id: id.into(),
+            group_instance_id: instance.map(Into::into),
+            metadata
+        })
+    };
+    build!(JoinGroupResponse {
+        error_code,
+        generation_id: joined.generation,
+        protocol_type: Some(request.protocol_type),
+        protocol_name: Some(joined.protocol.into()),
+        leader: joined.leader.into(),
+        skip_assignment: joined.skips_assignment,
+        member_id: joined.member.into(),
+        members: joined.members.into_iter().map(listed).collect(),
+    })
+}
+
+pub(crate) async fn sync(caller: &Caller, request: SyncGroupRequest) -> SyncGroupResponse {
+    let mut protocol = (None, None);
+    let waits = as_member(caller, &request.group_id, |live| {
+        live.check_member(&request.member_id, request.group_instance_id.as_deref(), request.generation_id)?;
+        let differs = |given: Option<&str>, own: &str| given.is_some_and(|given| given != own);
+        let group = &live.group;
+        if differs(request.protocol_type.as_deref(), &group.protocol_type)
+            || differs(request.protocol_name.as_deref(), &group.protocol)
+        {
+            return Err(Code::InconsistentGroupProtocol.into());
+        }
+        protocol = (Some(text(&group.protocol_type)), Some(text(&group.protocol)));
+        let assignments = request.assignments.iter().map(|it| (it.member_id.as_str(), &it.assignment[..]));
+        live.sync(&request.member_id, assignments.collect())
+    });
+    let synced = answer(waits.await).await;
+    let (error_code, assignment) = (synced.code(), synced.unwrap_or_default());
+    build!(SyncGroupResponse { error_code, protocol_type: protocol.0, protocol_name: protocol.1, assignment })
+}
+
+pub(crate) async fn heartbeat(caller: &Caller, request: HeartbeatRequest) -> HeartbeatResponse {
+    let check = |live: &mut Live| {
+        live.check_member(&request.member_id, request.group_instance_id.as_deref(), request.generation_id)
+    };
+    build!(HeartbeatResponse { error_code: as_member(caller, &request.group_id, check).await.code() })
+}
+
+pub(crate) async fn leave(caller: &Caller, request: LeaveGroupRequest) -> LeaveGroupResponse {
+    let all = if caller.version < 3 {
+        vec![build!(MemberIdentity { member_id: request.member_id })]
+    } else {
+        request.members
+    };
+    let left = as_member(caller, &request.group_id, |live| {
+        let leave = |one: MemberIdentity| {
+            let error_code = live.leave(&one.member_id, one.group_instance_id.as_deref()).code();
+            build!(MemberResponse {
+                member_id: one.member_id,
+                group_instance_id: one.group_instance_id,
+                error_code
+            })
+        };
+        Ok(Vec::from_iter(all.into_iter().map(leave)))
+    });
+    match left.await {
+        Ok(members) if caller.version >= 3 => build!(LeaveGroupResponse { members }),
+        Ok(members) => build!(LeaveGroupResponse { error_code: members[0].error_code }),
+        Err(fault) => build!(LeaveGroupResponse { error_code: fault.code.code() }),
+    }
+}

@@ -1,0 +1,333 @@
+//! A group as it is stored, and as its coordinator has it in memory. Tags are frozen.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kafka_protocol::ResponseError as Code;
+use prost::Message as _;
+use quorate_budget::Share;
+use quorate_machine::command::LogConfig;
+use quorate_simpoint::{Bug, planted};
+use tokio::time::Instant;
+
+use super::classic::{Phase, Waiters};
+use crate::cluster::Topic;
+use crate::fault::Fault;
+use crate::limits::{MEMBERS_MAX, STATE_BYTES_MAX};
+use crate::topics::settings::{self, Configs};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub(super) enum Kind {
+    /// A member assigns the partitions.
+    Classic = 0,
+    /// The coordinator does (KIP-848).
+    Consumer = 1,
+    /// Members share them (KIP-932).
+    Share = 2,
+}
+
+#[derive(Clone, prost::Message)]
+pub(super) struct Group {
+    #[prost(string, tag = "1")]
+    pub(super) name: String,
+    #[prost(enumeration = "Kind", tag = "2")]
+    pub(super) kind: i32,
+    /// Or its epoch.
+    #[prost(int32, tag = "3")]
+    pub(super) generation: i32,
+    #[prost(string, tag = "4")]
+    pub(super) protocol_type: String,
+    /// Or its assignor.
+    #[prost(string, tag = "5")]
+    pub(super) protocol: String,
+    #[prost(string, tag = "6")]
+    pub(super) leader: String,
+    #[prost(btree_map = "string, message", tag = "7")]
+    pub(super) members: BTreeMap<String, Member>,
+    /// The assignments of its classic members are outdated.
+    #[prost(bool, tag = "8")]
+    pub(super) is_rebalancing: bool,
+    /// When it was last stored.
+    #[prost(uint64, tag = "9")]
+    pub(super) changed_at_ms: u64,
+    #[prost(message, repeated, tag = "10")]
+    pub(super) configs: Vec<LogConfig>,
+    /// The topics for which the coordinator has assigned partitions, by name.
+    #[prost(message, repeated, tag = "11")]
+    pub(super) topics: Vec<Topic>,
+    /// The topics in which a share group has created its subscription.
+    #[prost(string, repeated, tag = "12")]
+    pub(super) shared: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Member {
+    #[prost(string, optional, tag = "1")]
+    pub(super) instance: Option<String>,
+    #[prost(string, tag = "2")]
+    pub(super) client_id: String,
+    #[prost(uint32, tag = "3")]
+    pub(super) session_ms: u32,
+    #[prost(uint32, tag = "4")]
+    pub(super) rebalance_ms: u32,
+    /// Of a classic member, in the order of its preference.
+    #[prost(message, repeated, tag = "5")]
+    pub(super) protocols: Vec<Protocol>,
+    #[prost(bytes = "bytes", tag = "6")]
+    pub(super) assignment: Bytes,
+    /// The remaining fields are for the other kinds.
+    #[prost(sint32, tag = "7")]
+    pub(super) epoch: i32,
+    #[prost(sint32, tag = "8")]
+    pub(super) previous_epoch: i32,
+    #[prost(string, repeated, tag = "9")]
+    pub(super) topics: Vec<String>,
+    #[prost(string, tag = "10")]
+    pub(super) regex: String,
+    /// The topics that it subscribes to, exist, and are visible to its user.
+    #[prost(string, repeated, tag = "11")]
+    pub(super) matched: Vec<String>,
+    #[prost(string, tag = "12")]
+    pub(super) assignor: String,
+    /// What it is to have, what it has, and what it still has to give up. All are sorted.
+    #[prost(message, repeated, tag = "13")]
+    pub(super) target: Vec<Partition>,
+    #[prost(message, repeated, tag = "14")]
+    pub(super) assigned: Vec<Partition>,
+    #[prost(message, repeated, tag = "15")]
+    pub(super) revoking: Vec<Partition>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Protocol {
+    #[prost(string, tag = "1")]
+    pub(super) name: String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(super) metadata: Bytes,
+}
+
+/// The two halves of a topic id, and a partition.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+pub(super) struct Partition {
+    #[prost(uint64, tag = "1")]
+    pub(super) origin: u64,
+    #[prost(fixed64, tag = "2")]
+    pub(super) name: u64,
+    #[prost(int32, tag = "3")]
+    pub(super) index: i32,
+}
+
+impl Partition {
+    pub(super) fn new(topic: uuid::Uuid, index: i32) -> Self {
+        let (origin, name) = topic.as_u64_pair();
+        Self { origin, name, index }
+    }
+
+    pub(super) fn topic(&self) -> uuid::Uuid {
+        uuid::Uuid::from_u64_pair(self.origin, self.name)
+    }
+}
+
+/// Who commits offsets.
+#[derive(Clone, Copy)]
+pub(crate) struct Committer<'a> {
+    pub(crate) generation: i32,
+    pub(crate) member: &'a str,
+    pub(crate) instance: Option<&'a str>,
+    pub(crate) is_transactional: bool,
+}
+
+pub(super) struct Live {
+    pub(super) group: Group,
+    /// It is stored, or is about to be.
+    pub(super) exists: bool,
+    pub(super) phase: Phase,
+    pub(super) waiters: Waiters,
+    /// When each member's session ends, and when it has to have given up its partitions.
+    pub(super) sessions: BTreeMap<String, Instant>,
+    pub(super) revocations: BTreeMap<String, Instant>,
+    pub(super) is_dirty: bool,
+    pub(super) has_grown: bool,
+    /// These two are set before each request.
+    pub(super) now: Instant,
+    pub(super) now_ms: u64,
+    /// The namespace's share of the memory for groups.
+    pub(super) share: Share,
+}
+
+pub(super) fn millis(ms: u32) -> Duration {
+    Duration::from_millis(ms.into())
+}
+
+impl Live {
+    /// Sessions start anew, since the members may have been looking for this coordinator.
+    pub(super) fn new(name: &str, group: Group, exists: bool, share: Share) -> Self {
+        let now = Instant::now();
+        let sessions =
+            group.members.iter().map(|(id, it)| (id.clone(), now + millis(it.session_ms))).collect();
+        let revoking = group.members.iter().filter(|(_, it)| !it.revoking.is_empty());
+        let revocations = revoking.map(|(id, it)| (id.clone(), now + millis(it.rebalance_ms))).collect();
+        let (phase, waiters, is_dirty, has_grown, now_ms) = Default::default();
+        let group = Group { name: name.into(), ..group };
+        let mut live = Self {
+            group,
+            exists,
+            phase,
+            waiters,
+            sessions,
+            revocations,
+            is_dirty,
+            has_grown,
+            now,
+            now_ms,
+            share,
+        };
+        if live.group.is_rebalancing {
+            live.rebalance();
+        }
+        live
+    }
+
+    /// Has it stored before the request is answered.
+    pub(super) fn store(&mut self) {
+        (self.is_dirty, self.exists) = (true, true);
+    }
+
+    pub(super) fn delete(&mut self) {
+        *self = Self {
+            is_dirty: true,
+            ..Self::new(&self.group.name, Group::default(), false, self.share.clone())
+        };
+    }
+
+    pub(super) fn stored(&mut self) -> Vec<u8> {
+        (self.group.is_rebalancing, self.group.changed_at_ms) = (self.phase != Phase::Stable, self.now_ms);
+        if self.exists { self.group.encode_to_vec() } else { Vec::new() }
+    }
+
+    pub(super) fn configs(&self) -> Configs<'_> {
+        Configs::new(settings::GROUP, &self.group.configs)
+    }
+
+    /// Makes it a group of this kind, if it is free to change.
+    pub(super) fn become_a(&mut self, kind: Kind) -> bool {
+        let was = self.group.kind();
+        let is_bound = self.group.generation > 0 && [kind, was].contains(&Kind::Share);
+        if kind != was && self.group.members.is_empty() && !is_bound {
+            self.group.set_kind(kind);
+            (self.phase, self.waiters) = Default::default();
+        }
+        self.group.kind() == kind
+    }
+
+    /// Refuses a member for which there is no room.
+    pub(super) fn check_room(&self, id: &str, member: &Member) -> Result<(), Fault> {
+        let known = self.group.members.get(id).map(Member::encoded_len);
+        if known.is_none() && self.group.members.len() + self.waiters.promised() >= MEMBERS_MAX {
+            return Err(Code::GroupMaxSizeReached.into());
+        }
+        // The other half is for the assignments.
+        self.check_growth(member.encoded_len().saturating_sub(known.unwrap_or(0)), STATE_BYTES_MAX / 2)
+    }
+
+    pub(super) fn check_growth(&self, more: usize, bytes_max: usize) -> Result<(), Fault> {
+        let fits = more == 0 || self.group.encoded_len() + more <= bytes_max && self.share.fits(more);
+        if fits { Ok(()) } else { Err(Code::GroupMaxSizeReached.into()) }
+    }
+
+    /// The id of the static member with this instance id.
+    pub(super) fn holder_of(&self, instance: Option<&str>) -> Option<String> {
+        instance?;
+        self.group.members.iter().find(|(_, it)| it.instance.as_deref() == instance).map(|(id, _)| id.clone())
+    }
+
+    /// Checks that a member is one, and renews its session.
+    pub(super) fn touch(&mut self, id: &str, instance: Option<&str>) -> Result<&Member, Fault> {
+        if self.holder_of(instance).is_some_and(|holder| holder != id) {
+            return Err(Code::FencedInstanceId.into());
+        }
+        let member = self.group.members.get(id).ok_or(Code::UnknownMemberId)?;
+        self.sessions.insert(id.into(), self.now + millis(member.session_ms));
+        Ok(member)
+    }
+
+    /// Removes a member, and lets the others take over.
+    pub(super) fn remove(&mut self, id: &str) {
+        self.forget(id, Code::UnknownMemberId);
+        match self.group.kind() {
+            Kind::Classic => self.rebalance(),
+            Kind::Consumer | Kind::Share => self.reassign(),
+        }
+    }
+
+    /// Only removes it. Its waiting requests fail with `code`.
+    pub(super) fn forget(&mut self, id: &str, code: Code) -> Option<Member> {
+        self.sessions.remove(id);
+        self.revocations.remove(id);
+        self.waiters.fail(id, code);
+        self.group.members.remove(id)
+    }
+
+    fn timers(&self) -> impl Iterator<Item = (&String, &Instant)> {
+        self.sessions.iter().filter(|(id, _)| !self.waiters.has(id)).chain(&self.revocations)
+    }
+
+    /// Carries out what is due.
+    pub(super) fn advance(&mut self) {
+        for id in Vec::from_iter(self.timers().filter(|(_, at)| **at <= self.now).map(|(id, _)| id.clone())) {
+            self.remove(&id);
+        }
+        self.advance_rebalance();
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.timers().map(|(_, at)| *at).chain(self.rebalance_deadline()).min()
+    }
+
+    pub(super) fn check_commit(&mut self, by: Committer<'_>) -> Result<(), Fault> {
+        let (kind, is_anonymous) =
+            (self.group.kind(), by.generation < 0 && by.member.is_empty() && by.instance.is_none());
+        if kind == Kind::Share {
+            return Err(Code::GroupIdNotFound.into());
+        }
+        if by.generation < 0 && self.group.members.is_empty() || is_anonymous && by.is_transactional {
+            if !self.exists {
+                self.store();
+            }
+            return Ok(());
+        }
+        if planted(Bug::StaleGenerationCommits) {
+            return Ok(());
+        }
+        let epoch = self.touch(by.member, by.instance)?.epoch;
+        match kind {
+            Kind::Classic if by.generation != self.group.generation => Err(Code::IllegalGeneration.into()),
+            Kind::Classic if matches!(self.phase, Phase::Syncing(_)) && !by.is_transactional => {
+                Err(Code::RebalanceInProgress.into())
+            }
+            Kind::Consumer if by.generation != epoch => {
+                Err(if by.is_transactional { Code::IllegalGeneration } else { Code::StaleMemberEpoch }.into())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// As Kafka names it.
+    pub(super) fn state_name(&self) -> &'static str {
+        let is_settled = |it: &Member| it.epoch == self.group.generation && it.assigned == it.target;
+        match self.phase {
+            _ if !self.exists && self.group.members.is_empty() => "Dead",
+            _ if self.group.members.is_empty() => "Empty",
+            Phase::Joining { .. } => "PreparingRebalance",
+            Phase::Syncing(_) => "CompletingRebalance",
+            Phase::Stable
+                if self.group.kind() == Kind::Consumer && !self.group.members.values().all(is_settled) =>
+            {
+                "Reconciling"
+            }
+            Phase::Stable => "Stable",
+        }
+    }
+}

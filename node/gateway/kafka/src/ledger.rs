@@ -1,0 +1,129 @@
+//! Reads and writes the state of groups and transactions, which may be larger than one value of the KV.
+//!
+//! A state is stored in consecutive keys, each starting with their number. The version of the first is the
+//! state's version.
+
+use bytes::Bytes;
+use kafka_protocol::ResponseError as Code;
+use quorate_machine::command::Put;
+use quorate_machine::read::KvEntry;
+use quorate_node::service::logs::LedgerWrite;
+use quorate_node::service::{Context, Service};
+use quorate_terms::names::KAFKA_PREFIX;
+use twox_hash::XxHash3_128;
+
+use crate::fault::Fault;
+use crate::limits::STATE_BYTES_MAX;
+
+const PART_BYTES: usize = 60 << 10;
+
+/// Where a state is stored, and what was there when it was read.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Place {
+    prefix: String,
+    /// 0: nothing.
+    pub(crate) version: u64,
+    parts: usize,
+}
+
+/// The part of a key that stands for a name of any length.
+pub(crate) fn hashed(name: &str) -> String {
+    format!("{:032x}", XxHash3_128::oneshot(name.as_bytes()))
+}
+
+/// The prefix of all states of a kind.
+pub(crate) fn prefix(kind: &str) -> String {
+    format!("{KAFKA_PREFIX}{kind}/")
+}
+
+/// Calls `each` for every key with a prefix. Returns how often the shard has lost data.
+pub(crate) fn scan(
+    service: &Service,
+    context: &Context,
+    prefix: &str,
+    mut each: impl FnMut(KvEntry),
+) -> Result<u64, Fault> {
+    let mut after = String::new();
+    loop {
+        let page = service.ledger(context, prefix, &after)?;
+        after = page.entries.last().map(|last| last.key.clone()).unwrap_or_default();
+        page.entries.into_iter().for_each(&mut each);
+        if !page.has_more {
+            return Ok(page.data_loss_epoch);
+        }
+    }
+}
+
+/// Calls `each` for every state under a prefix. One that changes while its parts are read may be skipped.
+pub(crate) fn states<T: prost::Message + Default>(
+    service: &Service,
+    context: &Context,
+    prefix: &str,
+    mut each: impl FnMut(Place, T),
+) -> Result<u64, Fault> {
+    let (mut place, mut bytes, mut missing) = (Place::default(), Vec::new(), 0);
+    scan(service, context, prefix, |KvEntry { key, version, value, .. }| {
+        let Some((parts, part)) = value.split_first() else { return };
+        if let Some(prefix) = key.strip_suffix("00") {
+            place = Place { prefix: prefix.into(), version, parts: usize::from(*parts) };
+            (bytes, missing) = (Vec::new(), place.parts);
+        }
+        bytes.extend_from_slice(part);
+        missing = missing.wrapping_sub(1);
+        if missing == 0
+            && let Ok(state) = T::decode(Bytes::from(std::mem::take(&mut bytes)))
+        {
+            each(place.clone(), state);
+        }
+    })
+}
+
+/// One state, which is empty if there is none, and how often the shard has lost data.
+pub(crate) fn load<T: prost::Message + Default>(
+    service: &Service,
+    context: &Context,
+    (kind, name): (&str, &str),
+) -> Result<(Place, T, u64), Fault> {
+    let own = format!("{}{}/", prefix(kind), hashed(name));
+    let mut found = (Place { prefix: own.clone(), ..Place::default() }, T::default());
+    let data_loss_epoch = states(service, context, &own, |place, state| found = (place, state))?;
+    Ok((found.0, found.1, data_loss_epoch))
+}
+
+impl Place {
+    /// The condition that the state is still the same.
+    pub(crate) fn unchanged(&self) -> (String, u64) {
+        (format!("{}00", self.prefix), self.version)
+    }
+
+    /// Replaces the state, unless it has changed. An empty one is deleted.
+    pub(crate) async fn save(
+        &mut self,
+        service: &Service,
+        context: &Context,
+        (state, ttl_ms): (&[u8], u64),
+        mut write: LedgerWrite,
+    ) -> Result<(), Fault> {
+        if state.len() > STATE_BYTES_MAX {
+            return Err(Fault::new(
+                Code::InvalidRequest,
+                format!("its state exceeds {STATE_BYTES_MAX} bytes"),
+            ));
+        }
+        let (count, mut parts) = (state.len().div_ceil(PART_BYTES), state.chunks(PART_BYTES));
+        write.puts.extend((0..count.max(self.parts).max(1)).map(|nth| {
+            let key = format!("{}{nth:02}", self.prefix);
+            match parts.next() {
+                Some(part) => {
+                    Put { key, value: [&[count as u8], part].concat().into(), ttl_ms, delete: false }
+                }
+                None => Put { key, delete: true, ..Put::default() },
+            }
+        }));
+        write.requires.push(self.unchanged());
+        write.needs_space = self.version == 0;
+        let version = service.write_ledger(context, write).await?;
+        (self.version, self.parts) = (if count == 0 { 0 } else { version }, count);
+        Ok(())
+    }
+}

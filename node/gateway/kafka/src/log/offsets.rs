@@ -1,0 +1,153 @@
+//! Finds offsets by time or at the ends of a log, and deletes records.
+
+use kafka_protocol::ResponseError as Code;
+use kafka_protocol::messages::delete_records_response::{
+    DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
+};
+use kafka_protocol::messages::list_offsets_response::{
+    ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
+};
+use kafka_protocol::messages::offset_for_leader_epoch_response::{
+    EpochEndOffset, OffsetForLeaderTopicResult,
+};
+use kafka_protocol::messages::{
+    DeleteRecordsRequest, DeleteRecordsResponse, ListOffsetsRequest, ListOffsetsResponse,
+    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
+};
+use quorate_machine::read::{LogInfo, Wanted};
+use quorate_node::service::{Context, Service};
+
+use super::LEADER_EPOCH;
+use crate::caller::Caller;
+use crate::fault::{Fault, Told as _};
+use crate::topics::settings::Configs;
+use crate::wire::encode::{Record, messages};
+
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+const LATEST_TIME: i64 = -3;
+/// A search reads this much before other tasks get a turn.
+const PAGE_BYTES: usize = 256 << 10;
+
+pub(crate) async fn list(caller: &Caller, request: ListOffsetsRequest) -> ListOffsetsResponse {
+    let (mut led, mut topics, is_committed) =
+        (caller.partitions(true), Vec::new(), request.isolation_level == 1);
+    for topic in request.topics {
+        let mut partitions = Vec::new();
+        for one in topic.partitions {
+            let find = async {
+                let (context, log) = led.find(&topic.name, one.partition_index).await?;
+                match one.timestamp {
+                    EARLIEST => Ok((-1, log.bounds.start.cast_signed())),
+                    LATEST => {
+                        Ok((-1, if is_committed { log.bounds.stable } else { log.bounds.end }.cast_signed()))
+                    }
+                    time @ (LATEST_TIME | 0..) => {
+                        search(caller.service(), (&context, &log), time, is_committed).await
+                    }
+                    _ => Err(Code::UnsupportedVersion.into()),
+                }
+            };
+            let found = find.await.map_err(Fault::of_read);
+            let (error_code, (timestamp, offset)) = (found.code(), found.unwrap_or((-1, -1)));
+            let leader_epoch = if caller.version >= 4 && offset >= 0 { LEADER_EPOCH } else { -1 };
+            let partition_index = one.partition_index;
+            partitions.push(build!(ListOffsetsPartitionResponse {
+                partition_index,
+                error_code,
+                timestamp,
+                offset,
+                leader_epoch
+            }));
+        }
+        topics.push(build!(ListOffsetsTopicResponse { name: topic.name, partitions }));
+    }
+    build!(ListOffsetsResponse { topics })
+}
+
+/// The time and offset of the first record from a time on, or of the first with the latest time.
+async fn search(
+    service: &Service,
+    (context, log): (&Context, &LogInfo),
+    time: i64,
+    is_committed: bool,
+) -> Result<(i64, i64), Fault> {
+    let (mut from_time_ms, mut found) = (time.max(0).cast_unsigned(), (-1, -1));
+    // The records of an ordinary queue may have event times that its index lacks.
+    let mut offset = if log.settings.is_some() {
+        service.offset_at(context, &log.name, from_time_ms)?
+    } else {
+        log.bounds.start
+    };
+    while offset < log.bounds.end {
+        let wanted = Wanted { offset, bytes_max: PAGE_BYTES, needs_one: true, is_committed, from_time_ms };
+        let records = match service.records(context, &log.name, wanted).map_err(Fault::from) {
+            // Retention has overtaken the search. Clients retry this code.
+            Err(fault) if fault.code == Code::OffsetOutOfRange => Err(Code::KafkaStorageError)?,
+            records => records?,
+        };
+        for stretch in &records.stretches {
+            for (offset, message) in messages(stretch) {
+                let time_ms = Record::of(message).time_ms.unwrap_or(stretch.published_at_ms as i64);
+                if time_ms >= from_time_ms.cast_signed() {
+                    (found, from_time_ms) = ((time_ms, offset.cast_signed()), time_ms.cast_unsigned() + 1);
+                    if time != LATEST_TIME {
+                        return Ok(found);
+                    }
+                }
+            }
+        }
+        if std::mem::replace(&mut offset, records.next) == records.next {
+            break;
+        }
+        tokio::task::yield_now().await;
+    }
+    Ok(found)
+}
+
+pub(crate) async fn for_leader_epoch(
+    caller: &Caller,
+    request: OffsetForLeaderEpochRequest,
+) -> OffsetForLeaderEpochResponse {
+    let (mut led, mut topics) = (caller.partitions(true), Vec::new());
+    for topic in request.topics {
+        let mut partitions = Vec::new();
+        for partition in topic.partitions.iter().map(|one| one.partition) {
+            let found = led.find(&topic.topic, partition).await.map_err(Fault::of_read);
+            let error_code = found.code();
+            let (leader_epoch, end_offset) =
+                found.map_or((-1, -1), |(_, log)| (LEADER_EPOCH, log.bounds.end.cast_signed()));
+            partitions.push(build!(EpochEndOffset { error_code, partition, leader_epoch, end_offset }));
+        }
+        topics.push(build!(OffsetForLeaderTopicResult { topic: topic.topic, partitions }));
+    }
+    build!(OffsetForLeaderEpochResponse { topics })
+}
+
+pub(crate) async fn delete_records(caller: &Caller, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
+    let (mut led, mut topics) = (caller.partitions(true), Vec::new());
+    for topic in request.topics {
+        let mut partitions = Vec::new();
+        for one in topic.partitions {
+            let trim = async {
+                let (context, log) = led.find(&topic.name, one.partition_index).await?;
+                if log.settings.is_none() || !Configs::of(&log).has_policy("delete") {
+                    return Err(Code::PolicyViolation.into());
+                }
+                let offset = (one.offset != LATEST).then(|| u64::try_from(one.offset)).transpose();
+                let offset = offset.map_err(|_| Code::OffsetOutOfRange)?;
+                Ok(caller.service().trim_log(&context, &topic.name, offset).await?.cast_signed())
+            };
+            let trimmed: Result<i64, Fault> = trim.await;
+            let (partition_index, error_code, low_watermark) =
+                (one.partition_index, trimmed.code(), trimmed.unwrap_or(-1));
+            partitions.push(build!(DeleteRecordsPartitionResult {
+                partition_index,
+                error_code,
+                low_watermark
+            }));
+        }
+        topics.push(build!(DeleteRecordsTopicResult { name: topic.name, partitions }));
+    }
+    build!(DeleteRecordsResponse { topics })
+}

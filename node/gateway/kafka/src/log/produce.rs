@@ -1,0 +1,203 @@
+//! Produce. Whatever `acks` says, a batch is confirmed once a majority has synced it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use kafka_protocol::ResponseError as Code;
+use kafka_protocol::messages::ProduceResponse;
+use kafka_protocol::messages::produce_response::{
+    BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
+};
+use parking_lot::Mutex;
+use quorate_machine::command::{Permission, Sequence};
+use quorate_machine::reply::Appended;
+use quorate_node::service::Context;
+
+use crate::caller::{Caller, Partitions, permit};
+use crate::connection::dispatch::{Head, Response};
+use crate::fault::{Fault, Told as _};
+use crate::limits::{DECOMPRESSED_BYTES_MAX, REQUEST_PARTITIONS_MAX};
+use crate::topics::settings::Configs;
+use crate::transactions;
+use crate::wire::decode::Batch;
+use crate::wire::{self, topic_name};
+
+/// The first batch of each producer and partition that a connection has sent, and that has no final answer.
+///
+/// A partition lets a producer that it does not know start at any sequence number. If the first of several
+/// pipelined batches fails, the next must not be taken for that start.
+#[derive(Default)]
+pub(crate) struct Unconfirmed(Mutex<BTreeMap<Lane, u32>>);
+
+/// Topic, partition, producer and epoch.
+type Lane = (String, i32, u64, u32);
+
+/// The first offset, the time if the topic uses the broker's, and the start of the log.
+type Stored = Result<(i64, i64, i64), Fault>;
+
+/// Proposes the batches of a request, in order. The future has the response.
+pub(crate) async fn start(
+    caller: &Caller,
+    unconfirmed: &Arc<Unconfirmed>,
+    head: Head,
+    body: &[u8],
+) -> Option<BoxFuture<'static, Option<Response>>> {
+    let request = wire::produce::request(body, caller.version).filter(|_| caller.version >= 3)?;
+    let mut start = Start {
+        caller,
+        transactional_id: request.transactional_id,
+        partitions: caller.partitions(false),
+        unconfirmed,
+        budget: DECOMPRESSED_BYTES_MAX,
+    };
+    let (acks, mut topics) = (request.acks, Vec::new());
+    for (topic, batches) in request.topics {
+        let mut pending = Vec::new();
+        for (partition, batch) in batches {
+            let started = match acks {
+                -1..=1 => start.append(topic, partition, batch).await,
+                _ => std::future::ready(Err(Code::InvalidRequiredAcks.into())).boxed(),
+            };
+            pending.push((partition, started));
+        }
+        topics.push((topic_name(topic), pending));
+    }
+    Some(Box::pin(async move {
+        let (mut responses, mut has_failed) = (Vec::new(), false);
+        for (name, pending) in topics {
+            let mut partition_responses = Vec::new();
+            for (index, stored) in pending {
+                let stored = stored.await;
+                has_failed |= stored.is_err();
+                let (error_code, error_message) = (stored.code(), stored.message());
+                let records = stored.as_ref().err().into_iter().flat_map(|fault| &fault.records);
+                let record_errors =
+                    records.map(|at| build!(BatchIndexAndErrorMessage { batch_index: *at })).collect();
+                let (base_offset, log_append_time_ms, log_start_offset) = stored.unwrap_or((-1, -1, -1));
+                partition_responses.push(build!(PartitionProduceResponse {
+                    index,
+                    error_code,
+                    error_message,
+                    base_offset,
+                    log_append_time_ms,
+                    log_start_offset,
+                    record_errors,
+                }));
+            }
+            responses.push(build!(TopicProduceResponse { name, partition_responses }));
+        }
+        match acks {
+            // Closing the connection is the only way to tell such a producer.
+            0 => (!has_failed).then(Response::default),
+            _ => head.respond(&build!(ProduceResponse { responses })),
+        }
+    }))
+}
+
+struct Start<'a> {
+    caller: &'a Caller,
+    transactional_id: &'a str,
+    partitions: Partitions<'a>,
+    unconfirmed: &'a Arc<Unconfirmed>,
+    /// What the request may still decompress.
+    budget: usize,
+}
+
+impl Start<'_> {
+    async fn append(&mut self, topic: &str, partition: i32, bytes: &[u8]) -> BoxFuture<'static, Stored> {
+        let sequence = wire::decode::sequence(bytes);
+        let lane =
+            sequence.map(|Sequence { producer, epoch, .. }| (topic.to_owned(), partition, producer, epoch));
+        let follows = lane.clone().zip(sequence).is_some_and(|(lane, sequence)| {
+            let mut all = self.unconfirmed.0.lock();
+            if all.len() > REQUEST_PARTITIONS_MAX {
+                all.clear();
+            }
+            *all.entry(lane).or_insert(sequence.first) != sequence.first
+        });
+        let (started, unconfirmed) =
+            (self.propose(topic, partition, bytes, follows).await, Arc::clone(self.unconfirmed));
+        Box::pin(async move {
+            let stored = async { started?.await }.await;
+            let is_repeated =
+                |fault: &Fault| fault.code.is_retriable() || fault.code == Code::OutOfOrderSequenceNumber;
+            if let Some(lane) = lane.filter(|_| !stored.as_ref().is_err_and(is_repeated)) {
+                unconfirmed.0.lock().remove(&lane);
+            }
+            stored
+        })
+    }
+
+    async fn decode(&mut self, context: &Context, bytes: &[u8], keeps_times: bool) -> Result<Batch, Fault> {
+        let (is_compressed, is_transactional) = wire::decode::claims(bytes);
+        if is_transactional {
+            transactions::requests::permit(context, &[Permission::Publish], self.transactional_id)
+                .map_err(|fault| Fault { code: Code::TransactionalIdAuthorizationFailed, ..fault })?;
+        }
+        if !is_compressed {
+            return wire::decode::batch(bytes, keeps_times, &mut self.budget);
+        }
+        // A few bytes can cost much time, so a namespace gets only its share of the threads.
+        let _thread = self.caller.gateway.decompressors.share(context.owner()).acquire(1).await;
+        let batch = wire::decode::batch(bytes, keeps_times, &mut self.budget);
+        tokio::task::yield_now().await;
+        batch
+    }
+
+    async fn propose(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        bytes: &[u8],
+        follows: bool,
+    ) -> Result<BoxFuture<'static, Stored>, Fault> {
+        let (service, (context, log)) =
+            (self.caller.service(), self.partitions.find(topic, partition).await?);
+        permit(&context, Permission::Publish, topic)?;
+        let configs = Configs::of(&log);
+        let (bytes_max, has_append_times) = (configs.number("max.message.bytes"), configs.has_append_times());
+        if bytes.len() as i64 > bytes_max && log.settings.is_some() {
+            return Err(Fault::new(
+                Code::MessageTooLarge,
+                format!("the topic's max.message.bytes is {bytes_max}"),
+            ));
+        }
+        let mut batch = self.decode(&context, bytes, !has_append_times).await?;
+        if configs.has_policy("compact") && batch.append.lacks_keys {
+            let fault = Fault::new(Code::InvalidRecord, "a record of a compacted topic needs a key");
+            return Err(Fault { records: batch.keyless, ..fault });
+        }
+        let now_ms = service.time_ms(&context).cast_signed();
+        let is_early =
+            now_ms.saturating_sub(batch.times.0) > configs.number("message.timestamp.before.max.ms");
+        let is_late = batch.times.1.saturating_sub(now_ms) > configs.number("message.timestamp.after.max.ms");
+        if (is_early && batch.times.0 != -1 || is_late) && !has_append_times {
+            return Err(Fault::new(
+                Code::InvalidTimestamp,
+                "a timestamp is outside the range that the topic allows",
+            ));
+        }
+        batch.append.queue = topic.into();
+        batch.append.sequence.iter_mut().for_each(|sequence| sequence.follows = follows);
+        let (start, of_record) = (log.bounds.start.cast_signed(), |fault: Fault| match fault.code {
+            Code::InvalidRequest => Fault { code: Code::InvalidRecord, ..fault },
+            _ => fault,
+        });
+        let pending = service.append(&context, batch.append, batch.has_amqp_properties).await;
+        let pending = pending.map_err(|error| of_record(error.into()))?;
+        Ok(Box::pin(async move {
+            match pending.await.map_err(|error| of_record(error.into()))? {
+                Appended::Stored { offset, time_ms } => Ok((
+                    offset.cast_signed(),
+                    if has_append_times { time_ms.cast_signed() } else { -1 },
+                    start,
+                )),
+                Appended::OutOfOrder => Err(Code::OutOfOrderSequenceNumber.into()),
+                Appended::Fenced => Err(Code::InvalidProducerEpoch.into()),
+                Appended::NotInTransaction => Err(Code::InvalidTxnState.into()),
+            }
+        }))
+    }
+}

@@ -1,0 +1,309 @@
+//! Share groups (KIP-932). Each is a subscription of its topics, and an acquired record is a lease.
+
+mod partition;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use futures::future::{join_all, select_all};
+use kafka_protocol::ResponseError as Code;
+use kafka_protocol::messages::{
+    GroupId, ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,
+    share_acknowledge_response as acknowledged, share_fetch_response as fetched,
+};
+use kafka_protocol::protocol::StrBytes;
+use quorate_machine::command::{CreateSub, LogConfig, OnExhausted, Settings, Start, StartKind};
+use quorate_node::service::{Context, Service};
+use quorate_terms::limits::NAME_BYTES_MAX;
+use tokio::time::{Instant, timeout_at};
+use uuid::Uuid;
+
+use crate::caller::Caller;
+use crate::fault::{Fault, Told as _};
+use crate::limits::{FETCH_BYTES_MAX, FETCH_WAIT_MAX, ID_BYTES_MAX, REQUEST_PARTITIONS_MAX};
+use crate::topics::settings::{self, Configs};
+use crate::{groups, ledger};
+use partition::{Acks, Leases, Source};
+
+const OPENS: i32 = 0;
+const CLOSES: i32 = -1;
+/// A waiting fetch also looks for messages that become ready without a change of their queue. The interval
+/// doubles within this range.
+const LOOK_INTERVAL: RangeInclusive<Duration> = Duration::from_millis(200)..=Duration::from_secs(4);
+
+/// A topic id and a partition.
+type Key = (Uuid, i32);
+
+/// The share session of a connection.
+#[derive(Default)]
+pub(crate) struct Sessions(parking_lot::Mutex<Option<Session>>);
+
+#[derive(Default)]
+struct Session {
+    group: String,
+    member: String,
+    /// Of the next request.
+    epoch: i32,
+    wanted: BTreeSet<Key>,
+    leases: BTreeMap<Key, Leases>,
+    /// Which partition is asked first.
+    turn: usize,
+}
+
+/// The name of a group's subscription. It is the group's own if that is allowed.
+pub(crate) fn subscription(group: &str) -> String {
+    let is_allowed = quorate_terms::names::is_name(group) && group.len() <= NAME_BYTES_MAX;
+    if is_allowed { group.into() } else { format!("share-{}", ledger::hashed(group)) }
+}
+
+/// Creates a group's subscription of a topic, unless it exists. Returns whether it is new.
+pub(crate) async fn subscribe(
+    service: &Service,
+    context: &Context,
+    (group, topic): (&str, &str),
+    configs: &[LogConfig],
+) -> Result<bool, Fault> {
+    let (name, configs) = (subscription(group), Configs::new(settings::GROUP, configs));
+    if service.in_partition(context, 0).is_some_and(|first| service.ready(&first, topic, &name).is_ok()) {
+        return Ok(false);
+    }
+    let settings = Settings {
+        lease_ms: configs.number("share.record.lock.duration.ms") as u64,
+        backoff_first_ms: 1,
+        backoff_last_ms: 1,
+        max_attempts: configs.number("share.delivery.count.limit") as u32,
+        on_exhausted: OnExhausted::Park.into(),
+        ..Settings::default()
+    };
+    let kind = if configs.text("share.auto.offset.reset") == "earliest" {
+        StartKind::Earliest
+    } else {
+        StartKind::Latest
+    };
+    let start = Start { kind: kind.into(), at: 0 };
+    Ok(service
+        .share_log(context, CreateSub { queue: topic.into(), name, settings, start, ..CreateSub::default() })
+        .await?)
+}
+
+/// Takes the session out of its connection for one request.
+async fn enter(
+    caller: &Caller,
+    (group, member): (Option<&GroupId>, Option<&StrBytes>),
+    epoch: i32,
+) -> Result<Session, Fault> {
+    let (group, member) =
+        group.zip(member.filter(|it| it.len() <= ID_BYTES_MAX)).ok_or(Code::InvalidRequest)?;
+    groups::permit(&caller.anywhere().await?, groups::USE, group)?;
+    let is_own = |it: &Session| it.group == group.as_str() && it.member == member.as_str();
+    if epoch == OPENS && !caller.sessions.0.lock().as_ref().is_none_or(is_own) {
+        release_all(caller).await;
+    }
+    let mut held = caller.sessions.0.lock();
+    match held.as_ref().filter(|it| is_own(it)).map(|it| it.epoch) {
+        _ if epoch == OPENS => {
+            let leases = held.take().map(|old| old.leases).unwrap_or_default();
+            Ok(Session {
+                group: group.to_string(),
+                member: member.to_string(),
+                epoch: 1,
+                leases,
+                ..Session::default()
+            })
+        }
+        Some(next) if [next, CLOSES].contains(&epoch) => {
+            Ok(Session { epoch: next.checked_add(1).unwrap_or(1), ..held.take().unwrap_or_default() })
+        }
+        Some(_) => Err(Code::InvalidShareSessionEpoch.into()),
+        None => Err(Code::ShareSessionNotFound.into()),
+    }
+}
+
+async fn leave(caller: &Caller, session: Session, epoch: i32) {
+    *caller.sessions.0.lock() = Some(session);
+    if epoch == CLOSES {
+        release_all(caller).await;
+    }
+}
+
+/// Ends the connection's session, and returns its records to the group.
+pub(crate) async fn release_all(caller: &Caller) {
+    let Some(session) = caller.sessions.0.lock().take() else { return };
+    let sources = Source::find(caller, &session.group, session.leases.keys().copied()).await;
+    let release = |(source, mut leases): (Result<Source, Fault>, Leases)| async move {
+        let all = leases.keys().map(|offset| (*offset, *offset, vec![partition::RELEASE])).collect();
+        source?.acknowledge(caller.service(), &mut leases, &all).await
+    };
+    // What fails here is released when its lease ends.
+    join_all(Vec::from_iter(sources.into_values().zip(session.leases.into_values()).map(release))).await;
+}
+
+impl Session {
+    async fn acknowledge(
+        &mut self,
+        caller: &Caller,
+        acks: BTreeMap<Key, Acks>,
+    ) -> BTreeMap<Key, Result<(), Fault>> {
+        let (sources, mut pending) =
+            (Source::find(caller, &self.group, acks.keys().copied()).await, Vec::new());
+        for ((key, source), acks) in sources.into_iter().zip(acks.into_values()) {
+            let mut leases = self.leases.remove(&key).unwrap_or_default();
+            pending.push(async move {
+                let done = async { source?.acknowledge(caller.service(), &mut leases, &acks).await }.await;
+                ((key, done), (key, leases))
+            });
+        }
+        let (results, leases): (_, Vec<_>) = join_all(pending).await.into_iter().unzip();
+        self.leases.extend(leases);
+        results
+    }
+
+    /// Waits for records, and acquires them.
+    async fn acquire(
+        &mut self,
+        caller: &Caller,
+        request: &ShareFetchRequest,
+    ) -> BTreeMap<Key, Result<partition::Acquired, Fault>> {
+        let deadline =
+            Instant::now() + FETCH_WAIT_MAX.min(Duration::from_millis(request.max_wait_ms.max(0) as u64));
+        let mut sources =
+            Vec::from_iter(Source::find(caller, &self.group, self.wanted.iter().copied()).await);
+        self.turn = (self.turn + 1) % sources.len().max(1);
+        sources.rotate_left(self.turn);
+        let now = Instant::now();
+        self.leases.retain(|_, leases| {
+            leases.retain(|_, (_, until)| *until > now);
+            !leases.is_empty()
+        });
+        let (mut count, mut bytes) =
+            (request.max_records.max(0) as u32, FETCH_BYTES_MAX.min(request.max_bytes.max(0) as usize));
+        let (mut found, mut interval) = (BTreeMap::new(), *LOOK_INTERVAL.start());
+        while count > 0 && bytes > 0 && !sources.is_empty() {
+            let changes =
+                Vec::from_iter(sources.iter().flat_map(|it| &it.1).map(|it| Box::pin(it.watch.changed())));
+            for (key, source) in &sources {
+                if count == 0 || bytes == 0 {
+                    break;
+                }
+                let leases = self.leases.entry(*key).or_default();
+                let acquired = async {
+                    source
+                        .as_ref()
+                        .map_err(Clone::clone)?
+                        .acquire(caller, (&self.member, count, bytes), leases)
+                        .await
+                };
+                if let Some(acquired) = acquired.await.transpose() {
+                    let (more, size) = acquired.as_ref().map_or((0, 0), |it| (it.count, it.records.len()));
+                    (count, bytes) = (count.saturating_sub(more), bytes.saturating_sub(size));
+                    found.insert(*key, acquired.map_err(Fault::of_read));
+                }
+            }
+            if !found.is_empty() || Instant::now() >= deadline {
+                break;
+            }
+            let _ = timeout_at(deadline.min(Instant::now() + interval), select_all(changes)).await;
+            interval = (2 * interval).min(*LOOK_INTERVAL.end());
+        }
+        found
+    }
+}
+
+/// The acknowledgements of a request, by partition. The two requests have types of the same shape.
+macro_rules! acks {
+    ($request:expr) => {
+        BTreeMap::from_iter($request.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|one| {
+                let batches = one.acknowledgement_batches.iter();
+                let acks = batches.map(|it| (it.first_offset, it.last_offset, it.acknowledge_types.clone()));
+                ((topic.topic_id, one.partition_index), Acks::from_iter(acks))
+            })
+        }))
+    };
+}
+
+/// Groups the answers for partitions by topic.
+fn by_topic<T>(all: impl IntoIterator<Item = (Key, T)>) -> BTreeMap<Uuid, Vec<T>> {
+    let mut topics = BTreeMap::<_, Vec<_>>::new();
+    all.into_iter().for_each(|((topic, _), one)| topics.entry(topic).or_default().push(one));
+    topics
+}
+
+pub(crate) async fn fetch(caller: &Caller, request: ShareFetchRequest) -> ShareFetchResponse {
+    let (epoch, mut acks) = (request.share_session_epoch, acks!(request));
+    let mut session =
+        match enter(caller, (request.group_id.as_ref(), request.member_id.as_ref()), epoch).await {
+            Ok(session) => session,
+            Err(fault) => {
+                return build!(ShareFetchResponse {
+                    error_code: fault.code.code(),
+                    error_message: Some(fault.message.into())
+                });
+            }
+        };
+    session.wanted.extend(acks.keys().take(REQUEST_PARTITIONS_MAX.saturating_sub(session.wanted.len())));
+    for topic in &request.forgotten_topics_data {
+        session.wanted.retain(|(id, index)| *id != topic.topic_id || !topic.partitions.contains(index));
+    }
+    let new = |key: &Key| {
+        build!(fetched::PartitionData { partition_index: key.1, records: Some(Default::default()) })
+    };
+    let mut all = BTreeMap::from_iter(acks.keys().map(|key| (*key, new(key))));
+    acks.retain(|_, acks| !acks.is_empty());
+    for (key, done) in session.acknowledge(caller, acks).await {
+        let data = all.entry(key).or_insert_with(|| new(&key));
+        (data.acknowledge_error_code, data.acknowledge_error_message) = (done.code(), done.message());
+    }
+    let (acquired, mut lease_ms) =
+        (if epoch == CLOSES { BTreeMap::new() } else { session.acquire(caller, &request).await }, 0);
+    for (key, acquired) in acquired {
+        let data = all.entry(key).or_insert_with(|| new(&key));
+        (data.error_code, data.error_message) = (acquired.code(), acquired.message());
+        let acquired = acquired.unwrap_or_default();
+        (data.records, data.acquired_records) = (Some(acquired.records), acquired.ranges);
+        lease_ms = lease_ms.max(acquired.lease_ms);
+    }
+    leave(caller, session, epoch).await;
+    let listed =
+        |(topic_id, partitions)| build!(fetched::ShareFetchableTopicResponse { topic_id, partitions });
+    let responses = by_topic(all).into_iter().map(listed).collect();
+    build!(ShareFetchResponse {
+        error_message: None,
+        acquisition_lock_timeout_ms: lease_ms as i32,
+        responses
+    })
+}
+
+pub(crate) async fn acknowledge(
+    caller: &Caller,
+    request: ShareAcknowledgeRequest,
+) -> ShareAcknowledgeResponse {
+    let acknowledge = async {
+        let epoch = Some(request.share_session_epoch)
+            .filter(|it| *it != OPENS)
+            .ok_or(Code::InvalidShareSessionEpoch)?;
+        let mut session =
+            enter(caller, (request.group_id.as_ref(), request.member_id.as_ref()), epoch).await?;
+        let results = session.acknowledge(caller, acks!(request)).await;
+        leave(caller, session, epoch).await;
+        Ok::<_, Fault>(results)
+    };
+    let done = acknowledge.await;
+    let (error_code, error_message) = (done.code(), done.message());
+    let told = |(key, done): (Key, Result<(), Fault>)| {
+        (
+            key,
+            build!(acknowledged::PartitionData {
+                partition_index: key.1,
+                error_code: done.code(),
+                error_message: done.message()
+            }),
+        )
+    };
+    let listed =
+        |(topic_id, partitions)| build!(acknowledged::ShareAcknowledgeTopicResponse { topic_id, partitions });
+    let responses =
+        by_topic(done.unwrap_or_default().into_iter().map(told)).into_iter().map(listed).collect();
+    build!(ShareAcknowledgeResponse { error_code, error_message, responses })
+}

@@ -1,0 +1,193 @@
+//! Acquires and acknowledges the records of one partition for a share group.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kafka_protocol::ResponseError as Code;
+use kafka_protocol::messages::share_fetch_response::AcquiredRecords;
+use parking_lot::Mutex;
+use quorate_machine::command::Outcome;
+use quorate_machine::limits::SETTLE_RANGES_MAX;
+use quorate_machine::read::LogInfo;
+use quorate_node::service::error::{CommandError, QueryError};
+use quorate_node::service::logs::Watch;
+use quorate_node::service::receive::{COUNT_MAX, Receive, Received};
+use quorate_node::service::settle::Range;
+use quorate_node::service::{Context, Service};
+use tokio::time::Instant;
+
+use super::{Key, subscription};
+use crate::caller::Caller;
+use crate::cluster::Topic;
+use crate::fault::Fault;
+use crate::topics::names_of;
+use crate::topics::settings::Configs;
+use crate::wire::encode::Writer;
+
+const GAP: i8 = 0;
+const ACCEPT: i8 = 1;
+pub(super) const RELEASE: i8 = 2;
+const REJECT: i8 = 3;
+
+/// By offset: the token of a lease, and when it ends.
+pub(super) type Leases = BTreeMap<i64, (u64, Instant)>;
+/// The first and last offset of a range, with one type for all or one for each.
+pub(super) type Acks = Vec<(i64, i64, Vec<i8>)>;
+
+/// A subscription in a partition that this node leads.
+pub(super) struct Source {
+    context: Context,
+    log: LogInfo,
+    subscription: String,
+    pub(super) watch: Watch,
+}
+
+#[derive(Default)]
+pub(super) struct Acquired {
+    pub(super) records: Bytes,
+    pub(super) ranges: Vec<AcquiredRecords>,
+    pub(super) count: u32,
+    pub(super) lease_ms: u64,
+}
+
+impl Source {
+    pub(super) async fn find(
+        caller: &Caller,
+        group: &str,
+        keys: impl Iterator<Item = Key>,
+    ) -> BTreeMap<Key, Result<Self, Fault>> {
+        let keys = Vec::from_iter(keys);
+        let names = names_of(caller, &Vec::from_iter(keys.iter().map(|key| key.0))).await;
+        let (mut led, mut found) = (caller.partitions(false), BTreeMap::new());
+        for key @ (topic, partition) in keys {
+            let find = async {
+                let (context, log) =
+                    led.find(names.get(&topic).ok_or(Code::UnknownTopicId)?, partition).await?;
+                if Topic::of(&log).id() != topic {
+                    return Err(Code::UnknownTopicId.into());
+                }
+                Ok(Self {
+                    watch: caller.service().watch_log(&context, &log)?,
+                    context,
+                    log,
+                    subscription: subscription(group),
+                })
+            };
+            found.insert(key, find.await);
+        }
+        found
+    }
+
+    /// Leases up to `count` records, if any are ready.
+    pub(super) async fn acquire(
+        &self,
+        caller: &Caller,
+        (member, count, bytes): (&str, u32, usize),
+        leases: &mut Leases,
+    ) -> Result<Option<Acquired>, Fault> {
+        let (service, queue) = (caller.service(), self.log.name.clone());
+        service.term(&self.context)?;
+        // A receive costs log entries even if it finds nothing. The next heartbeat creates a missing subscription.
+        match service.ready(&self.context, &queue, &self.subscription) {
+            Ok(0) | Err(QueryError::Refused(_)) => return Ok(None),
+            ready => ready.map(drop)?,
+        }
+        let (base, has_append_times) = (self.log.bounds.base, Configs::of(&self.log).has_append_times());
+        let leased = Arc::new(Mutex::new(Vec::new()));
+        let noted = Arc::clone(&leased);
+        let encode = move |received: &Received| {
+            let mut all = Vec::from_iter(&received.deliveries);
+            all.sort_unstable_by_key(|it| it.position);
+            let mut writer = Writer::new(all.iter().map(|it| it.message.len()).sum(), has_append_times);
+            all.iter().for_each(|it| writer.push(it.position - base, it.published_at_ms, &it.message));
+            *noted.lock() = all
+                .iter()
+                .map(|it| ((it.position - base).cast_signed(), it.token, it.attempt, it.lease_left_ms))
+                .collect();
+            Ok::<_, CommandError>(writer.finish())
+        };
+        let name = member.chars().filter(char::is_ascii_graphic).take(64).collect();
+        let wanted = Receive {
+            queue,
+            subscription: self.subscription.clone(),
+            count: count.min(COUNT_MAX),
+            bytes,
+            name,
+            ..Receive::default()
+        };
+        let (records, permit) = service.receive(&self.context, wanted, Box::new(encode)).await?;
+        caller.permits.lock().extend(permit);
+        let mut acquired = Acquired { records, ..Acquired::default() };
+        for (offset, token, attempt, left_ms) in std::mem::take(&mut *leased.lock()) {
+            leases.insert(offset, (token, Instant::now() + Duration::from_millis(left_ms)));
+            (acquired.count, acquired.lease_ms) = (acquired.count + 1, acquired.lease_ms.max(left_ms));
+            let delivery_count = attempt.min(i16::MAX as u32) as i16;
+            match acquired.ranges.last_mut() {
+                Some(last) if (last.last_offset + 1, last.delivery_count) == (offset, delivery_count) => {
+                    last.last_offset = offset
+                }
+                _ => acquired.ranges.push(build!(AcquiredRecords {
+                    first_offset: offset,
+                    last_offset: offset,
+                    delivery_count
+                })),
+            }
+        }
+        Ok((acquired.count > 0).then_some(acquired))
+    }
+
+    /// Settles what is still held, and fails if anything was not.
+    pub(super) async fn acknowledge(
+        &self,
+        service: &Service,
+        leases: &mut Leases,
+        acks: &Acks,
+    ) -> Result<(), Fault> {
+        let (mut ranges, mut is_stale) = (BTreeMap::new(), false);
+        for (first, last, types) in acks {
+            let count = last
+                .checked_sub(*first)
+                .and_then(|it| usize::try_from(it).ok())
+                .ok_or(Code::InvalidRequest)?
+                + 1;
+            if ![1, count].contains(&types.len()) {
+                return Err(Code::InvalidRequest.into());
+            }
+            let gaps = types.iter().filter(|it| **it == GAP).count() * (count / types.len());
+            is_stale |= leases.range(first..=last).count() + gaps < count;
+            for (offset, (first_token, _)) in leases.range(first..=last) {
+                // Quorate's own release counts no attempt, and a delay of 0 would mean the backoff.
+                let (outcome, delay_ms, reason) = match types[(offset - first) as usize % types.len()] {
+                    GAP | ACCEPT => (Outcome::Ack, 0, ""),
+                    RELEASE => (Outcome::Retry, 1, ""),
+                    REJECT => (Outcome::Park, 0, "rejected by a share consumer"),
+                    _ => return Err(Code::InvalidRequest.into()),
+                };
+                let (first_position, reason) = (self.log.bounds.base + offset.cast_unsigned(), reason.into());
+                ranges.insert(
+                    *offset,
+                    Range {
+                        first_position,
+                        count: 1,
+                        first_token: *first_token,
+                        outcome,
+                        delay_ms,
+                        reason,
+                        report: None,
+                    },
+                );
+            }
+        }
+        let (offsets, ranges): (Vec<_>, Vec<_>) = ranges.into_iter().unzip();
+        for (offsets, some) in offsets.chunks(SETTLE_RANGES_MAX).zip(ranges.chunks(SETTLE_RANGES_MAX)) {
+            let results = service
+                .settle_leases(&self.context, (&self.log.name, &self.subscription), some.to_vec())
+                .await?;
+            is_stale |= results.iter().any(Result::is_err);
+            leases.retain(|offset, _| offsets.binary_search(offset).is_err());
+        }
+        if is_stale { Err(Code::InvalidRecordState.into()) } else { Ok(()) }
+    }
+}

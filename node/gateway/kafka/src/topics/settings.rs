@@ -1,0 +1,194 @@
+//! The configuration of topics and groups: names, defaults and valid values.
+
+use kafka_protocol::ResponseError as Code;
+use quorate_machine::command::{Compaction, LogConfig, LogSettings};
+use quorate_machine::read::LogInfo;
+
+use crate::fault::Fault;
+
+/// The values that a setting takes.
+#[derive(Clone, Copy)]
+pub(crate) enum Values {
+    /// A number from the first to the second.
+    Long(i64, i64),
+    OneOf(&'static [&'static str]),
+    /// At least one of these, separated by commas.
+    SomeOf(&'static [&'static str]),
+    Any,
+}
+
+use Values::{Any, Long, OneOf, SomeOf};
+
+/// Each setting's name, default and values.
+pub(crate) type Table = &'static [(&'static str, &'static str, Values)];
+
+const MAX: &str = "9223372036854775807";
+const NATURAL: Values = Long(0, i64::MAX);
+const BOOLEAN: Values = OneOf(&["true", "false"]);
+
+pub(crate) const TOPIC: Table = &[
+    ("cleanup.policy", "delete", SomeOf(&["delete", "compact"])),
+    ("retention.ms", "604800000", Long(-1, i64::MAX)),
+    ("retention.bytes", "-1", Long(-1, i64::MAX)),
+    ("delete.retention.ms", "86400000", NATURAL),
+    ("min.compaction.lag.ms", "3600000", NATURAL),
+    ("max.compaction.lag.ms", MAX, Long(1, i64::MAX)),
+    ("max.message.bytes", "1048588", Long(0, i32::MAX as i64)),
+    ("message.timestamp.type", "CreateTime", OneOf(&["CreateTime", "LogAppendTime"])),
+    ("message.timestamp.before.max.ms", MAX, NATURAL),
+    ("message.timestamp.after.max.ms", MAX, NATURAL),
+    ("min.insync.replicas", "1", Long(1, i32::MAX as i64)),
+    ("unclean.leader.election.enable", "false", OneOf(&["false"])),
+    ("remote.storage.enable", "false", OneOf(&["false"])),
+    // The rest is about Kafka's files and replication, and has no effect here.
+    ("compression.type", "producer", OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"])),
+    ("compression.gzip.level", "-1", Long(-1, 9)),
+    ("compression.lz4.level", "9", Long(1, 17)),
+    ("compression.zstd.level", "3", Long(-131_072, 22)),
+    ("file.delete.delay.ms", "60000", NATURAL),
+    ("flush.messages", "1", Long(1, i64::MAX)),
+    ("flush.ms", MAX, NATURAL),
+    ("follower.replication.throttled.replicas", "", Any),
+    ("index.interval.bytes", "4096", NATURAL),
+    ("leader.replication.throttled.replicas", "", Any),
+    ("local.retention.bytes", "-2", Long(-2, i64::MAX)),
+    ("local.retention.ms", "-2", Long(-2, i64::MAX)),
+    ("message.downconversion.enable", "false", BOOLEAN),
+    ("message.format.version", "3.0-IV1", Any),
+    ("min.cleanable.dirty.ratio", "0.5", Any),
+    ("preallocate", "false", BOOLEAN),
+    ("segment.bytes", "1073741824", Long(14, i32::MAX as i64)),
+    ("segment.index.bytes", "10485760", Long(4, i32::MAX as i64)),
+    ("segment.jitter.ms", "0", NATURAL),
+    ("segment.ms", "604800000", Long(1, i64::MAX)),
+];
+
+pub(crate) const GROUP: Table = &[
+    ("consumer.session.timeout.ms", "45000", Long(2000, 1_800_000)),
+    ("consumer.heartbeat.interval.ms", "1000", Long(100, 60_000)),
+    ("share.session.timeout.ms", "45000", Long(2000, 1_800_000)),
+    ("share.heartbeat.interval.ms", "1000", Long(100, 60_000)),
+    ("share.auto.offset.reset", "latest", OneOf(&["latest", "earliest"])),
+    ("share.record.lock.duration.ms", "30000", Long(100, 43_200_000)),
+    ("share.delivery.count.limit", "5", Long(1, 1000)),
+    ("share.isolation.level", "read_committed", OneOf(&["read_committed"])),
+];
+
+/// Kafka's number for where a topic's setting comes from.
+pub(crate) fn source(is_set: bool) -> i8 {
+    if is_set { 1 } else { 5 }
+}
+
+impl Values {
+    /// Kafka's number for its type.
+    pub(crate) fn type_code(self) -> i8 {
+        match self {
+            OneOf(["true" | "false", ..]) => 1,
+            OneOf(_) | Any => 2,
+            Long(..) => 5,
+            SomeOf(_) => 7,
+        }
+    }
+}
+
+/// The settings that were given, with the defaults for the others.
+#[derive(Clone, Copy)]
+pub(crate) struct Configs<'a> {
+    table: Table,
+    given: &'a [LogConfig],
+}
+
+impl<'a> Configs<'a> {
+    pub(crate) fn new(table: Table, given: &'a [LogConfig]) -> Self {
+        Self { table, given }
+    }
+
+    pub(crate) fn of(log: &'a LogInfo) -> Self {
+        Self::new(TOPIC, log.settings.as_ref().map_or(&[], |settings| &settings.configs))
+    }
+
+    fn given(self, name: &str) -> Option<&'a str> {
+        self.given.iter().rfind(|it| it.name == name).map(|it| it.value.as_str())
+    }
+
+    pub(crate) fn text(self, name: &str) -> &'a str {
+        self.given(name)
+            .or_else(|| self.table.iter().find(|it| it.0 == name).map(|it| it.1))
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn number(self, name: &str) -> i64 {
+        self.text(name).trim().parse().unwrap_or(0)
+    }
+
+    pub(crate) fn has_policy(self, policy: &str) -> bool {
+        self.text("cleanup.policy").split(',').any(|it| it.trim() == policy)
+    }
+
+    pub(crate) fn has_append_times(self) -> bool {
+        self.given("message.timestamp.type") == Some("LogAppendTime")
+    }
+
+    /// Each name with its value, and whether that was given.
+    pub(crate) fn all(self) -> impl Iterator<Item = (&'static str, &'a str, bool)> {
+        self.table.iter().map(move |(name, default, _)| {
+            (*name, self.given(name).unwrap_or(default), self.given(name).is_some())
+        })
+    }
+
+    /// Refuses unknown names and values.
+    pub(crate) fn check(self) -> Result<(), Fault> {
+        for LogConfig { name, value } in self.given {
+            let problem = match self.table.iter().find(|it| it.0 == name).map(|it| it.2) {
+                None => "is not a known setting".into(),
+                Some(Long(min, max)) if !value.trim().parse().is_ok_and(|it| (min..=max).contains(&it)) => {
+                    format!("must be a number from {min} to {max}")
+                }
+                Some(OneOf(all)) if !all.contains(&value.as_str()) => format!("must be {}", all.join(" or ")),
+                Some(SomeOf(all)) if !value.split(',').all(|it| all.contains(&it.trim())) => {
+                    format!("must be a list of {}", all.join(" and "))
+                }
+                Some(_) if value.len() > 256 => "is too long".into(),
+                Some(_) => continue,
+            };
+            return Err(Fault::new(Code::InvalidConfig, format!("{name:.100} {problem}")));
+        }
+        Ok(())
+    }
+}
+
+/// The settings of a log queue with this configuration and so many replicas.
+pub(crate) fn resolve(mut given: Vec<LogConfig>, replicas: usize) -> Result<LogSettings, Fault> {
+    given.reverse();
+    given.sort_by(|one, other| one.name.cmp(&other.name));
+    given.dedup_by(|one, other| one.name == other.name);
+    let configs = Configs::new(TOPIC, &given);
+    configs.check()?;
+    let majority = replicas / 2 + 1;
+    if configs.number("min.insync.replicas") > majority as i64 {
+        let problem =
+            format!("min.insync.replicas must be at most {majority}: a majority confirms each record");
+        return Err(Fault::new(Code::InvalidConfig, problem));
+    }
+    let natural = |name| configs.number(name).cast_unsigned();
+    // With compaction alone, retention does not apply. Stream processors set both on their changelogs.
+    let bound = |name| {
+        u64::try_from(configs.number(name))
+            .ok()
+            .filter(|_| configs.has_policy("delete"))
+            .map_or(0, |it| it.max(1))
+    };
+    let lag_ms = match configs.given("min.compaction.lag.ms") {
+        Some(_) => natural("min.compaction.lag.ms"),
+        None => natural("min.compaction.lag.ms").min(natural("max.compaction.lag.ms")),
+    };
+    let compaction = configs
+        .has_policy("compact")
+        .then(|| Compaction { lag_ms, tombstone_ms: natural("delete.retention.ms") });
+    Ok(LogSettings {
+        retention_ms: bound("retention.ms"),
+        retention_bytes: bound("retention.bytes"),
+        compaction,
+        configs: given,
+    })
+}

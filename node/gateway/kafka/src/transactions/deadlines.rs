@@ -1,0 +1,78 @@
+//! Aborts transactions that have timed out, and completes decided ones that nobody else did.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+use super::{KIND, State, Transaction};
+use crate::fault::Fault;
+use crate::gateway::Shared;
+use crate::ledger;
+
+const INTERVAL: Duration = Duration::from_millis(500);
+const AT_ONCE: usize = 64;
+
+/// When to look at a transactional id, by namespace. It may be too early, but never too late.
+#[derive(Default)]
+pub(crate) struct Deadlines(Mutex<BTreeMap<(String, String), Instant>>);
+
+impl Deadlines {
+    pub(super) fn add(&self, key: (String, String), in_ms: u64) {
+        // The request that has decided it usually completes it before this.
+        let at = Instant::now() + Duration::from_millis(in_ms).max(INTERVAL);
+        self.0.lock().entry(key).and_modify(|known| *known = at.min(*known)).or_insert(at);
+    }
+}
+
+pub(crate) async fn keep_deadlines(gateway: Arc<Shared>) {
+    let mut searched = Vec::new();
+    loop {
+        sleep(INTERVAL).await;
+        let led = gateway.service.led_shards();
+        searched.retain(|known| led.contains(known));
+        for term in led {
+            if !searched.contains(&term) && search(&gateway, term.0).await.is_ok() {
+                searched.push(term);
+            }
+        }
+        let now = Instant::now();
+        let due =
+            Vec::from_iter(gateway.deadlines.0.lock().extract_if(.., |_, at| *at <= now).map(|(key, _)| key));
+        if !due.is_empty() {
+            // A task, so that one that waits for a shard delays no later deadline.
+            let own = Arc::clone(&gateway);
+            gateway.spawn(
+                futures::stream::iter(due)
+                    .for_each_concurrent(AT_ONCE, move |key| look(Arc::clone(&own), key)),
+            );
+        }
+    }
+}
+
+/// Finds the unfinished transactions of a shard that this node has come to lead.
+async fn search(gateway: &Shared, shard: u32) -> Result<(), Fault> {
+    let (service, prefix) = (&gateway.service, ledger::prefix(KIND));
+    for namespace in service.ledger_namespaces(shard, &prefix).await? {
+        ledger::states(service, &service.admit_node(namespace.clone())?, &prefix, |_, state: State| {
+            if state.due_ms(state.data_loss_epoch).is_some() {
+                gateway.deadlines.add((namespace.clone(), state.id), 0);
+            }
+        })?;
+    }
+    Ok(())
+}
+
+async fn look(gateway: Arc<Shared>, key: (String, String)) {
+    let Ok(context) = gateway.service.admit_node(key.0.clone()) else { return };
+    let shard = context.shard();
+    let again_in_ms = match Transaction::load(&gateway, context, &key.1).await {
+        Ok(own) => own.state.due_ms(own.data_loss_epoch).map(|due_ms| due_ms.saturating_sub(own.now_ms())),
+        Err(fault) if fault.code == kafka_protocol::ResponseError::UnknownTopicOrPartition => None,
+        Err(_) => (!gateway.service.is_follower(shard)).then_some(0),
+    };
+    again_in_ms.inspect(|in_ms| gateway.deadlines.add(key, *in_ms));
+}

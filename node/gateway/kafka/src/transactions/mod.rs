@@ -1,0 +1,200 @@
+//! The coordinator of transactions, on the leader of their namespace's home (guarantee P15).
+//!
+//! Each transactional id has a state in the ledger, which every request reads and conditionally writes. One
+//! write decides a transaction. Whoever finds a decision completes it, so that needs no lock, and a new leader
+//! only has to find the deadlines.
+
+pub(crate) mod admin;
+mod deadlines;
+pub(crate) mod requests;
+
+use std::sync::Arc;
+
+use kafka_protocol::ResponseError as Code;
+use prost::Message as _;
+use quorate_machine::command::{Mark, Marker};
+use quorate_node::service::Context;
+use quorate_node::service::logs::LedgerWrite;
+use quorate_terms::partitions::bind;
+
+use crate::fault::Fault;
+use crate::gateway::Shared;
+use crate::ledger::{self, Place};
+use crate::limits::RETENTION_MS;
+use crate::{cluster, groups};
+pub(crate) use deadlines::{Deadlines, keep_deadlines};
+
+/// The kind of state in the ledger.
+const KIND: &str = "transaction";
+
+/// The variants have Kafka's names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+enum Phase {
+    Empty = 0,
+    Ongoing = 1,
+    PrepareCommit = 2,
+    PrepareAbort = 3,
+    CompleteCommit = 4,
+    CompleteAbort = 5,
+}
+
+/// Tags are frozen.
+#[derive(Clone, prost::Message)]
+struct State {
+    #[prost(string, tag = "1")]
+    id: String,
+    #[prost(int64, tag = "2")]
+    producer: i64,
+    #[prost(int32, tag = "3")]
+    epoch: i32,
+    /// The producer of this epoch was not replaced, and may ask for the current one.
+    #[prost(int32, optional, tag = "4")]
+    former_epoch: Option<i32>,
+    #[prost(int32, tag = "5")]
+    timeout_ms: i32,
+    #[prost(enumeration = "Phase", tag = "6")]
+    phase: i32,
+    /// See [`Mark::serial`].
+    #[prost(uint64, tag = "7")]
+    serial: u64,
+    #[prost(uint64, tag = "8")]
+    started_at_ms: u64,
+    /// Sorted.
+    #[prost(message, repeated, tag = "9")]
+    partitions: Vec<Partition>,
+    #[prost(string, repeated, tag = "10")]
+    groups: Vec<String>,
+    /// How often the home had lost data when this was stored.
+    #[prost(uint64, tag = "11")]
+    data_loss_epoch: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+struct Partition {
+    #[prost(string, tag = "1")]
+    topic: String,
+    #[prost(uint32, tag = "2")]
+    index: u32,
+}
+
+impl State {
+    /// When the coordinator has to act on it.
+    fn due_ms(&self, data_loss_epoch: u64) -> Option<u64> {
+        match self.phase() {
+            Phase::Ongoing if self.data_loss_epoch == data_loss_epoch => {
+                Some(self.started_at_ms + self.timeout_ms as u64)
+            }
+            Phase::Ongoing | Phase::PrepareCommit | Phase::PrepareAbort => Some(0),
+            Phase::Empty | Phase::CompleteCommit | Phase::CompleteAbort => None,
+        }
+    }
+}
+
+/// A transactional id, as one request has read it.
+struct Transaction {
+    gateway: Arc<Shared>,
+    context: Context,
+    place: Place,
+    state: State,
+    data_loss_epoch: u64,
+}
+
+impl Transaction {
+    /// Reads it linearizably, and aborts or completes what is due.
+    async fn load(gateway: &Arc<Shared>, context: Context, id: &str) -> Result<Self, Fault> {
+        let mut own = Self::read(gateway, context, id).await?;
+        let is_late = own.state.due_ms(own.data_loss_epoch).is_some_and(|due| due <= own.now_ms());
+        // After a data loss, its producer may be in a transaction of which records or partitions are missing.
+        let is_lost = own.exists() && own.state.data_loss_epoch != own.data_loss_epoch;
+        if is_lost || is_late && own.state.phase() == Phase::Ongoing {
+            own.fence(true).await?;
+        }
+        own.complete().await.map_err(|fault| Fault { code: Code::ConcurrentTransactions, ..fault })?;
+        Ok(own)
+    }
+
+    async fn read(gateway: &Arc<Shared>, context: Context, id: &str) -> Result<Self, Fault> {
+        gateway.service.catch_up(&context).await?;
+        let (place, state, data_loss_epoch) = ledger::load(&gateway.service, &context, (KIND, id))?;
+        Ok(Self {
+            gateway: Arc::clone(gateway),
+            context,
+            place,
+            state: State { id: id.into(), ..state },
+            data_loss_epoch,
+        })
+    }
+
+    fn exists(&self) -> bool {
+        self.place.version != 0
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.gateway.service.time_ms(&self.context)
+    }
+
+    async fn save(&mut self) -> Result<(), Fault> {
+        self.state.data_loss_epoch = self.data_loss_epoch;
+        let (due_ms, key) = (
+            self.state.due_ms(self.data_loss_epoch),
+            (self.context.namespace().to_owned(), self.state.id.clone()),
+        );
+        // Before the write, whose outcome may stay unknown.
+        due_ms.inspect(|due_ms| self.gateway.deadlines.add(key, due_ms.saturating_sub(self.now_ms())));
+        let write = LedgerWrite { is_decision: due_ms == Some(0), ..LedgerWrite::default() };
+        let state = (&self.state.encode_to_vec()[..], if due_ms.is_some() { 0 } else { RETENTION_MS });
+        self.place.save(&self.gateway.service, &self.context, state, write).await
+    }
+
+    /// Raises the epoch, which aborts an open transaction.
+    async fn fence(&mut self, may_return: bool) -> Result<(), Fault> {
+        self.state.former_epoch = may_return.then_some(self.state.epoch);
+        self.state.epoch = (self.state.epoch + 1).min(i16::MAX.into());
+        if self.state.phase() == Phase::Ongoing {
+            self.state.set_phase(Phase::PrepareAbort);
+        }
+        self.save().await
+    }
+
+    async fn mark(&self, partitions: &[Partition], marker: Marker) -> Result<(), Fault> {
+        let State { producer, epoch, serial, .. } = self.state;
+        let mark = |it: &Partition| Mark {
+            namespace: bind(self.context.namespace(), it.index),
+            queue: it.topic.clone(),
+            producer: producer as u64,
+            epoch: epoch as u32,
+            serial,
+            marker: marker.into(),
+        };
+        cluster::mark(&self.gateway, Vec::from_iter(partitions.iter().map(mark)).into_iter()).await
+    }
+
+    /// Carries a decision to the partitions and the groups, if there is one.
+    async fn complete(&mut self) -> Result<(), Fault> {
+        let (marker, phase) = match self.state.phase() {
+            Phase::PrepareCommit => (Marker::Commit, Phase::CompleteCommit),
+            Phase::PrepareAbort => (Marker::Abort, Phase::CompleteAbort),
+            _ => return Ok(()),
+        };
+        let offsets = async {
+            for group in &self.state.groups {
+                let (whose, commits) = ((group.as_str(), self.state.producer), marker == Marker::Commit);
+                groups::offsets::resolve(
+                    &self.gateway.service,
+                    &self.context,
+                    whose,
+                    commits,
+                    self.place.unchanged(),
+                )
+                .await?;
+            }
+            Ok(())
+        };
+        let (marked, resolved) =
+            futures::future::join(self.mark(&self.state.partitions, marker), offsets).await;
+        marked.and(resolved)?;
+        (self.state.phase, self.state.partitions, self.state.groups) = (phase.into(), Vec::new(), Vec::new());
+        self.save().await
+    }
+}

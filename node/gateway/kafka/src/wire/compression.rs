@@ -1,0 +1,52 @@
+//! Decompresses the records of a batch, up to a limit.
+
+use std::borrow::Cow;
+use std::io::{self, Read};
+
+use kafka_protocol::ResponseError as Code;
+
+use super::reader::Reader;
+use crate::fault::Fault;
+
+/// Java's snappy framing starts with this, and two version numbers.
+const XERIAL: &[u8] = b"\x82SNAPPY\0";
+
+pub(super) fn decompress(codec: u16, bytes: &[u8], bytes_max: usize) -> Result<Cow<'_, [u8]>, Fault> {
+    let mut out = Vec::new();
+    let mut read = |from: &mut dyn Read| from.take(bytes_max as u64 + 1).read_to_end(&mut out);
+    let length = match codec {
+        0 => Ok(bytes.len()),
+        1 => read(&mut flate2::bufread::MultiGzDecoder::new(bytes)),
+        2 => snappy(bytes, bytes_max, &mut out),
+        3 => read(&mut lz4_flex::frame::FrameDecoder::new(bytes)),
+        4 => zstd::Decoder::with_buffer(bytes).and_then(|mut decoder| read(&mut decoder)),
+        _ => return Err(Code::UnsupportedCompressionType.into()),
+    };
+    match length {
+        Err(error) => {
+            Err(Fault::new(Code::InvalidRecord, format!("the batch cannot be decompressed: {error}")))
+        }
+        Ok(length) if length > bytes_max => Err(Fault::new(
+            Code::MessageTooLarge,
+            format!("the records exceed {bytes_max} bytes when decompressed"),
+        )),
+        Ok(_) => Ok(if codec == 0 { bytes.into() } else { out.into() }),
+    }
+}
+
+/// Returns the length, or stops with one above `bytes_max`.
+fn snappy(bytes: &[u8], bytes_max: usize, out: &mut Vec<u8>) -> io::Result<usize> {
+    let framed = bytes.strip_prefix(XERIAL).and_then(|rest| rest.get(8..));
+    let mut rest = Reader(framed.unwrap_or(bytes));
+    while !rest.0.is_empty() {
+        let length = if framed.is_some() { rest.i32().map(|it| it as usize) } else { Some(rest.0.len()) };
+        let block = length.and_then(|length| rest.take(length)).ok_or(io::ErrorKind::UnexpectedEof)?;
+        let (at, more) = (out.len(), snap::raw::decompress_len(block)?);
+        if at + more > bytes_max {
+            return Ok(at + more);
+        }
+        out.resize(at + more, 0);
+        snap::raw::Decoder::new().decompress(block, &mut out[at..])?;
+    }
+    Ok(out.len())
+}

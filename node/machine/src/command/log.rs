@@ -1,0 +1,191 @@
+//! Commands for log queues, which Kafka clients see as topics. Since version 6.
+//!
+//! They count messages by *offset*, from 0 in each queue, whatever an earlier queue of its name held.
+
+use bytes::Bytes;
+
+use super::Retain;
+use crate::limits::TTL_MS_MAX;
+
+/// The retention count of a log that keeps everything. JSON can represent it exactly.
+pub const UNLIMITED_COUNT: u64 = (1 << 53) - 1;
+
+/// The settings of a log queue.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct LogSettings {
+    /// Older batches are deleted; 0: no limit.
+    #[prost(uint64, tag = "1")]
+    pub retention_ms: u64,
+    /// A batch is deleted once this many bytes follow it; 0: no limit.
+    #[prost(uint64, tag = "2")]
+    pub retention_bytes: u64,
+    /// If set, only the latest message of each key is kept.
+    #[prost(message, optional, tag = "3")]
+    pub compaction: Option<Compaction>,
+    /// The configuration as its protocol names it. The state machine only stores it.
+    #[prost(message, repeated, tag = "4")]
+    pub configs: Vec<LogConfig>,
+}
+
+/// When compaction deletes messages.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Compaction {
+    /// A message replaces the earlier ones of its key once it is this old.
+    #[prost(uint64, tag = "1")]
+    pub lag_ms: u64,
+    /// A tombstone is deleted this long after that.
+    #[prost(uint64, tag = "2")]
+    pub tombstone_ms: u64,
+}
+
+/// One entry of [`LogSettings::configs`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct LogConfig {
+    /// Such as `cleanup.policy`.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// Its value.
+    #[prost(string, tag = "2")]
+    pub value: String,
+}
+
+impl LogSettings {
+    /// A log needs no subscription, so it always has a bound. One that exists still gets every message.
+    pub(crate) fn retain(&self) -> Retain {
+        let for_ms = if self.retention_ms > TTL_MS_MAX { 0 } else { self.retention_ms };
+        let count = if for_ms == 0 && self.retention_bytes == 0 { UNLIMITED_COUNT } else { 0 };
+        Retain { until_done: true, for_ms, bytes: self.retention_bytes, count, latest_per_key: false }
+    }
+}
+
+/// Creates a log queue, without a subscription.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct CreateLog {
+    /// Namespace of the queue.
+    #[prost(string, tag = "1")]
+    pub namespace: String,
+    /// Name of the queue.
+    #[prost(string, tag = "2")]
+    pub name: String,
+    /// At least 1. The namespace has to have that many.
+    #[prost(uint32, tag = "3")]
+    pub partitions: u32,
+    /// Its settings.
+    #[prost(message, required, tag = "4")]
+    pub settings: LogSettings,
+}
+
+/// Replaces the settings of a log queue.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct UpdateLog {
+    /// Namespace of the queue.
+    #[prost(string, tag = "1")]
+    pub namespace: String,
+    /// Name of the queue.
+    #[prost(string, tag = "2")]
+    pub name: String,
+    /// All of them.
+    #[prost(message, required, tag = "3")]
+    pub settings: LogSettings,
+    /// Refused unless it is the queue's revision; 0 replaces any.
+    #[prost(uint64, tag = "4")]
+    pub revision: u64,
+}
+
+/// Appends a batch at consecutive offsets of one partition, whatever its keys are. Any queue takes it.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Append {
+    /// The partition, as `namespace@partition`.
+    #[prost(string, tag = "1")]
+    pub namespace: String,
+    /// Name of the queue.
+    #[prost(string, tag = "2")]
+    pub queue: String,
+    /// As in [`super::Publish`].
+    #[prost(uint32, repeated, tag = "3")]
+    pub lengths: Vec<u32>,
+    /// As in [`super::Publish`], with the fields of [`crate::message::RecordFields`].
+    #[prost(bytes = "bytes", tag = "4")]
+    pub messages: Bytes,
+    /// Some message has a key that is not empty.
+    #[prost(bool, tag = "5")]
+    pub has_keys: bool,
+    /// Some message has a null key.
+    #[prost(bool, tag = "6")]
+    pub lacks_keys: bool,
+    /// The latest event time of its messages; absent if they have none.
+    #[prost(uint64, optional, tag = "7")]
+    pub time_ms: Option<u64>,
+    /// If set, a repeated batch is stored once.
+    #[prost(message, optional, tag = "8")]
+    pub sequence: Option<Sequence>,
+}
+
+/// A batch's place among those of its producer in one partition.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Sequence {
+    /// Chosen by the caller.
+    #[prost(uint64, tag = "1")]
+    pub producer: u64,
+    /// A higher one fences the lower ones, and restarts the sequence at 0.
+    #[prost(uint32, tag = "2")]
+    pub epoch: u32,
+    /// Of its first message. It wraps at 2³¹.
+    #[prost(uint32, tag = "3")]
+    pub first: u32,
+    /// It belongs to the producer's open transaction.
+    #[prost(bool, tag = "4")]
+    pub is_transactional: bool,
+    /// An earlier batch may have failed, so this one must not be the first that the partition sees.
+    #[prost(bool, tag = "5")]
+    pub follows: bool,
+}
+
+/// Begins or resolves a producer's transaction in one partition of a log queue. It can be repeated.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Mark {
+    /// The partition, as `namespace@partition`.
+    #[prost(string, tag = "1")]
+    pub namespace: String,
+    /// Name of the queue.
+    #[prost(string, tag = "2")]
+    pub queue: String,
+    /// See [`Sequence::producer`].
+    #[prost(uint64, tag = "3")]
+    pub producer: u64,
+    /// See [`Sequence::epoch`].
+    #[prost(uint32, tag = "4")]
+    pub epoch: u32,
+    /// Grows with each transaction of the producer, so a late command changes nothing. 0: the open one.
+    #[prost(uint64, tag = "5")]
+    pub serial: u64,
+    /// A [`Marker`].
+    #[prost(enumeration = "Marker", tag = "6")]
+    pub marker: i32,
+}
+
+/// What a [`Mark`] does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+pub enum Marker {
+    /// The partition takes the transaction's batches from now on.
+    Begin = 0,
+    /// They become visible.
+    Commit = 1,
+    /// They never do.
+    Abort = 2,
+}
+
+/// Deletes the messages below an offset of a log queue. Subscriptions still get those that they have.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct TrimLog {
+    /// The partition, as `namespace@partition`.
+    #[prost(string, tag = "1")]
+    pub namespace: String,
+    /// Name of the queue.
+    #[prost(string, tag = "2")]
+    pub queue: String,
+    /// Absent: the end.
+    #[prost(uint64, optional, tag = "3")]
+    pub offset: Option<u64>,
+}

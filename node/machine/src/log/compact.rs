@@ -1,0 +1,230 @@
+//! Compacts a log queue in bounded steps, on a timer.
+//!
+//! One cursor indexes keys, and marks the message that each replaces as removed. A second one follows it and
+//! marks tombstones. A chunk of which half is marked is replaced by the stretches that remain, at their
+//! positions. Compaction waits for open transactions and for every subscription.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_simpoint::{Bug, planted};
+
+use super::{Hidden, info, state};
+use crate::command::Compaction;
+use crate::message::{DELAYED, EXPIRES, IDENTIFIED, KEYED, PRIORITISED, RecordFields};
+use crate::store::{Read, Store, StoreError};
+use crate::subs::{chunks, sweep};
+use crate::tables::chunk::{self, Chunk, Columns};
+use crate::tables::hash::hash_of;
+use crate::tables::key::{Fields, LogRow};
+use crate::tables::row::{self, LogChunk};
+use crate::tables::{Key, QueueId, key};
+use crate::tx::Tx;
+
+/// Messages that one step indexes.
+const STEP_MESSAGES: u64 = 256;
+/// How often compaction looks whether a subscription has finished with a chunk.
+const BLOCKED_RETRY_MS: u64 = 10_000;
+
+enum Progress {
+    Made,
+    /// Nothing can be done before this time.
+    WaitsUntil(u64),
+    Idle,
+}
+
+/// Has compaction run at this time, or earlier.
+pub(crate) fn wake<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, at_ms: u64) -> Result<(), StoreError> {
+    let (log, at_ms) = (state(tx, id)?, at_ms.max(1));
+    let before = log.due_ms;
+    if log.compaction.is_none() || (1..=at_ms).contains(&before) {
+        return Ok(());
+    }
+    log.due_ms = at_ms;
+    if before != 0 {
+        tx.rows.delete(&key::deadline_compaction(before, id))?;
+    }
+    tx.rows.insert(&key::deadline_compaction(at_ms, id), Bytes::new())
+}
+
+/// Carries out a due timer.
+pub(crate) fn run<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), StoreError> {
+    let id = Fields::of(timer).queue()?;
+    tx.rows.delete(&Key::read(timer)?)?;
+    let Some(log) = tx.find_queue(id)?.as_mut().and_then(|queue| queue.log.as_mut()) else { return Ok(()) };
+    log.due_ms = 0;
+    let Some(settings) = log.compaction else { return Ok(()) };
+    for step in [rewrite, purge, index] {
+        match step(tx, id, settings)? {
+            // The tick goes on with it if there is room, after whatever else is due.
+            Progress::Made => return wake(tx, id, tx.now_ms),
+            Progress::WaitsUntil(at_ms) => wake(tx, id, at_ms)?,
+            Progress::Idle => {}
+        }
+    }
+    Ok(())
+}
+
+fn index<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, settings: Compaction) -> Result<Progress, StoreError> {
+    let log = *state(tx, id)?;
+    let next = chunk::at_or_after(&tx.rows, id, log.indexed_to)?;
+    let Some(chunk) = next.filter(|it| log.undecided == 0 || it.first < log.undecided) else {
+        return Ok(Progress::Idle);
+    };
+    let due_ms = chunk.published_at_ms().saturating_add(settings.lag_ms);
+    if due_ms > tx.now_ms {
+        return Ok(Progress::WaitsUntil(due_ms));
+    }
+    if chunks::is_needed(tx, id, &chunk)? {
+        return Ok(Progress::WaitsUntil(tx.now_ms.saturating_add(BLOCKED_RETRY_MS)));
+    }
+    let Hidden { mut info, is_aborted, .. } = Hidden::of(&tx.rows, id, true, &chunk)?;
+    let from = log.indexed_to.max(chunk.first);
+    let (mut to, mut replaced) = (chunk.end().min(from + STEP_MESSAGES), Vec::new());
+    if is_aborted && !planted(Bug::AbortedRecordSupersedes) {
+        to = chunk.end();
+        replaced.extend(from..to);
+    } else {
+        for (position, hash, is_tombstone) in keys(&tx.rows, id, &chunk, from..to)? {
+            let place = key::log_latest(id, hash);
+            replaced.extend(row::get_u64(&tx.rows, &place)?);
+            tx.rows.put(&place, row::of_u64(position))?;
+            info.has_tombstones |= is_tombstone;
+        }
+    }
+    info.indexed_at_ms = tx.now_ms.max(1);
+    tx.put_message(&key::log_row(id, LogRow::Chunk, chunk.first), &info)?;
+    state(tx, id)?.indexed_to = to;
+    remove(tx, id, &replaced)?;
+    Ok(Progress::Made)
+}
+
+fn purge<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, settings: Compaction) -> Result<Progress, StoreError> {
+    let log = *state(tx, id)?;
+    let next = chunk::at_or_after(&tx.rows, id, log.purged_to)?;
+    let Some(chunk) = next.filter(|it| it.end() <= log.indexed_to) else { return Ok(Progress::Idle) };
+    let info = info(&tx.rows, id, &chunk)?;
+    if info.has_tombstones {
+        let due_ms = info.indexed_at_ms.saturating_add(settings.tombstone_ms);
+        if due_ms > tx.now_ms {
+            return Ok(Progress::WaitsUntil(due_ms));
+        }
+        let mut tombstones = keys(&tx.rows, id, &chunk, chunk.first..chunk.end())?;
+        tombstones.retain(|(position, _, is_one)| *is_one && !info.is_removed(position - chunk.first));
+        for (_, hash, _) in &tombstones {
+            tx.rows.delete(&key::log_latest(id, *hash))?;
+        }
+        remove(tx, id, &Vec::from_iter(tombstones.iter().map(|it| it.0)))?;
+    }
+    state(tx, id)?.purged_to = chunk.end();
+    Ok(Progress::Made)
+}
+
+/// Of the messages that have a key: position, hash of the key, and whether it is a tombstone.
+pub(crate) fn keys(
+    rows: &impl Read,
+    id: QueueId,
+    chunk: &Chunk,
+    positions: std::ops::Range<u64>,
+) -> Result<Vec<(u64, u128, bool)>, StoreError> {
+    let (body, mut found) = (chunk::body(rows, id, chunk)?, Vec::new());
+    for position in positions {
+        let fields = RecordFields::of(chunk.message(&body, position)?);
+        found.extend(fields.has_key().then(|| (position, hash_of(&fields.key), fields.has_null_body)));
+    }
+    Ok(found)
+}
+
+/// Marks messages as removed.
+fn remove<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, positions: &[u64]) -> Result<(), StoreError> {
+    let mut by_chunk = BTreeMap::<u64, (Chunk, Vec<u64>)>::new();
+    for position in positions.iter().copied() {
+        let known = by_chunk.range(..=position).next_back().filter(|(_, (it, _))| position < it.end());
+        let chunk =
+            known.map_or_else(|| chunk::holding(&tx.rows, id, position), |(_, it)| Ok(it.0.clone()))?;
+        by_chunk.entry(chunk.first).or_insert_with(|| (chunk, Vec::new())).1.push(position);
+    }
+    for (first, (chunk, positions)) in by_chunk {
+        let mut info = info(&tx.rows, id, &chunk)?;
+        positions.into_iter().for_each(|position| info.remove(position - first));
+        tx.put_message(&key::log_row(id, LogRow::Chunk, first), &info)?;
+        if 2 * info.removed_count() >= chunk.count() {
+            tx.rows.put(&key::log_row(id, LogRow::Sparse, first), Bytes::new())?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes the index rows that point into a chunk.
+pub(super) fn unindex<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    chunk: &Chunk,
+    info: &LogChunk,
+) -> Result<(), StoreError> {
+    tx.rows.delete(&key::log_row(id, LogRow::Sparse, chunk.first))?;
+    if info.removed_count() == chunk.count() {
+        return Ok(());
+    }
+    let end = state(tx, id)?.indexed_to.min(chunk.end());
+    for (position, hash, _) in keys(&tx.rows, id, chunk, chunk.first..end)? {
+        if !info.is_removed(position - chunk.first) {
+            tx.rows.delete(&key::log_latest(id, hash))?;
+        }
+    }
+    Ok(())
+}
+
+fn rewrite<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, _: Compaction) -> Result<Progress, StoreError> {
+    let all = key::log_rows(id, LogRow::Sparse);
+    let Some((place, _)) = tx.rows.first(&all, &all.end())? else { return Ok(Progress::Idle) };
+    let chunk = chunk::holding(&tx.rows, id, key::last_u64(&place)?)?;
+    let info = info(&tx.rows, id, &chunk)?;
+    let is_empty = info.removed_count() == chunk.count();
+    // Dead letters refer to their original's body.
+    let is_referenced = !tx.unsent.is_empty() || tx.has_unsent()? || tx.queue(id)?.pending > 0;
+    if chunks::is_needed(tx, id, &chunk)? || is_referenced && !is_empty {
+        return Ok(Progress::WaitsUntil(tx.now_ms.saturating_add(BLOCKED_RETRY_MS)));
+    }
+    tx.rows.delete(&Key::read(&place)?)?;
+    if is_empty {
+        chunks::delete(tx, id, &chunk)?;
+    } else if !chunk.has(DELAYED | EXPIRES | PRIORITISED | IDENTIFIED) && tx.queue(id)?.ready_limit.is_none()
+    {
+        // The others have rows that depend on their chunk. They stay until all their messages are removed.
+        split(tx, id, &chunk, &info)?;
+        // Its first stretches may be outside the retention, though the whole was not.
+        sweep::changed(tx, id)?;
+    }
+    Ok(Progress::Made)
+}
+
+/// Replaces a chunk by its stretches of remaining messages. They keep their places in the queue's bytes.
+fn split<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    chunk: &Chunk,
+    info: &LogChunk,
+) -> Result<(), StoreError> {
+    let body = chunk::body(&tx.rows, id, chunk)?;
+    tx.rows.delete(&key::chunk(id, chunk.first))?;
+    tx.rows.delete(&key::log_row(id, LogRow::Chunk, chunk.first))?;
+    chunks::forget_with(tx, id, chunk)?;
+    let kept = Vec::from_iter((chunk.first..chunk.end()).filter(|at| !info.is_removed(at - chunk.first)));
+    for stretch in kept.chunk_by(|one, next| one + 1 == *next) {
+        let (first, end) = (stretch[0], stretch[0] + stretch.len() as u64);
+        let bytes = Bytes::copy_from_slice(&body[chunk.offset(first)..chunk.offset(end)]);
+        let lengths = Vec::from_iter(stretch.iter().map(|at| chunk.bytes(*at, at + 1) as u32));
+        let lanes = stretch.iter().filter(|_| chunk.has(KEYED)).map(|at| chunk.lane(*at)).collect();
+        let columns = Columns { lanes, forwarded: chunk.was_forwarded(), ..Columns::default() };
+        let row =
+            Chunk::encode(chunk.published_at_ms(), chunk.bytes_up_to(first), &lengths, &bytes, &columns);
+        tx.namespace(id.namespace)?.bytes += bytes.len() as u64;
+        tx.rows.insert(&key::chunk(id, first), row)?;
+        tx.rows.insert(&key::body(id, first), bytes)?;
+        // Its transaction has committed, or nothing would remain.
+        let info = LogChunk { removed: Vec::new(), transaction: 0, ..*info };
+        tx.put_message(&key::log_row(id, LogRow::Chunk, first), &info)?;
+    }
+    Ok(())
+}

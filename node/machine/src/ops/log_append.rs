@@ -1,0 +1,188 @@
+//! Appends batches whose producers number them, and begins and resolves their transactions (guarantee P15).
+
+use bytes::Bytes;
+use quorate_simpoint::{Bug, planted};
+
+use super::append::{self, Messages};
+use super::log_queue;
+use crate::command::{Append, Mark, Marker, OnFull, Sequence};
+use crate::error::{Done, Stop};
+use crate::limits::{APPENDER_BATCHES, APPENDER_TTL_MS, PUBLISH_MESSAGES_MAX};
+use crate::log::{self, Appending, compact};
+use crate::lookup;
+use crate::message::KEYED;
+use crate::reply::{Appended, Refusal, Reply};
+use crate::store::{Read, Store, StoreError};
+use crate::tables::key::{Fields, LogRow};
+use crate::tables::row::{self, AppendedBatch, Appender};
+use crate::tables::{Key, QueueId, SubId, key};
+use crate::tx::Tx;
+
+const SEQUENCE_MASK: u32 = i32::MAX as u32;
+
+pub(crate) fn append<S: Store>(tx: &mut Tx<'_, S>, command: &Append) -> Done {
+    let id = lookup::queue(&tx.rows, &command.namespace, &command.queue)?;
+    let Some(sequence) = command.sequence else { return Ok(stored(store(tx, id, command, 0)?)) };
+    let mut row = load(tx, id, sequence.producer)?;
+    if row.is_open && sequence.epoch > row.epoch {
+        return Ok(Reply::Appended(Appended::NotInTransaction));
+    }
+    raise_epoch(&mut row, sequence.epoch);
+    if let Some(answer) = judge(&row, sequence, command.lengths.len() as u32) {
+        return Ok(Reply::Appended(answer));
+    }
+    if row.is_open && row.transaction == 0 {
+        row.transaction = tx.next_position(id)?;
+    }
+    let batch = store(tx, id, command, row.transaction)?;
+    row.batches.push(AppendedBatch { sequence: sequence.first, ..batch });
+    row.batches.drain(..row.batches.len().saturating_sub(APPENDER_BATCHES));
+    save(tx, id, sequence.producer, row)?;
+    Ok(stored(batch))
+}
+
+fn stored(batch: AppendedBatch) -> Reply {
+    Reply::Appended(Appended::Stored { offset: batch.offset, time_ms: batch.time_ms })
+}
+
+/// The answer to a batch that is not to be stored.
+fn judge(row: &Appender, given: Sequence, count: u32) -> Option<Appended> {
+    let is_next = match row.batches.last() {
+        Some(last) => given.first == (last.sequence + last.count) & SEQUENCE_MASK,
+        None => given.first == 0 || !row.restarts && !given.follows,
+    };
+    if given.epoch < row.epoch {
+        Some(Appended::Fenced)
+    } else if let Some(known) = row.batches.iter().find(|it| (it.sequence, it.count) == (given.first, count))
+    {
+        Some(Appended::Stored { offset: known.offset, time_ms: known.time_ms })
+    } else if given.is_transactional != row.is_open && !planted(Bug::AppendAfterResolve) {
+        Some(Appended::NotInTransaction)
+    } else {
+        (!is_next).then_some(Appended::OutOfOrder)
+    }
+}
+
+fn store<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    command: &Append,
+    transaction: u64,
+) -> Result<AppendedBatch, Stop> {
+    let (queue, count) = (tx.queue(id)?, command.lengths.len());
+    let (is_log, settings) = (queue.log.is_some(), queue.settings);
+    if command.lacks_keys && queue.log.is_some_and(|log| log.compaction.is_some()) {
+        return Err(Refusal::Invalid {
+            field: "key",
+            problem: "required, because the log is compacted".into(),
+        }
+        .into());
+    }
+    // These touch rows for each message, all in one entry.
+    if settings.retain.latest_per_key
+        || settings.on_full() == OnFull::DropOldest
+        || queue.ready_limit.is_some()
+    {
+        Refusal::unless_at_most("messages", count, PUBLISH_MESSAGES_MAX, "messages in a batch")?;
+    }
+    let messages =
+        Messages::new(&command.lengths, &command.messages, if command.has_keys { KEYED } else { 0 }, 0);
+    if !is_log {
+        messages.check_attributes(tx, id)?;
+    }
+    let plan = append::plan(tx, id, messages)?;
+    let offset = tx.next_position(id)? - tx.queue(id)?.base();
+    tx.appending = Appending { time_ms: command.time_ms, transaction };
+    plan.carry_out(tx)?;
+    tx.appending = Appending::default();
+    Ok(AppendedBatch { sequence: 0, count: count as u32, offset, time_ms: tx.now_ms })
+}
+
+pub(crate) fn mark<S: Store>(tx: &mut Tx<'_, S>, command: &Mark) -> Done {
+    let id = log_queue::find(tx, &command.namespace, &command.queue)?;
+    let mut row = load(tx, id, command.producer)?;
+    let (serial, begins) =
+        (if command.serial == 0 { row.serial } else { command.serial }, command.marker() == Marker::Begin);
+    if serial < row.serial || serial == row.serial && begins {
+        return Ok(Reply::Done);
+    }
+    // An earlier transaction is still open only if its coordinator has lost data.
+    let commits = command.marker() == Marker::Commit && serial == row.serial;
+    resolve(tx, id, &mut row, commits)?;
+    raise_epoch(&mut row, command.epoch);
+    (row.serial, row.is_open) = (serial, begins);
+    save(tx, id, command.producer, row)?;
+    Ok(Reply::Done)
+}
+
+/// Ends the producer's open transaction, if it has one with messages.
+fn resolve<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    row: &mut Appender,
+    commits: bool,
+) -> Result<(), StoreError> {
+    let first = std::mem::take(&mut row.transaction);
+    let open = key::log_row(id, LogRow::Open, first);
+    let Some(chunks) = row::get_u64(&tx.rows, &open)? else { return Ok(()) };
+    tx.rows.delete(&open)?;
+    if !commits && chunks > 0 {
+        tx.rows.put(&key::log_row(id, LogRow::Aborted, first), row::of_u64(chunks))?;
+    }
+    let all = key::log_rows(id, LogRow::Open);
+    let oldest = tx.rows.first(&all, &all.end())?.map_or(Ok(0), |(place, _)| key::last_u64(&place))?;
+    log::state(tx, id)?.undecided = oldest;
+    for sub in tx.queue(id)?.subs.clone().into_iter().map(|sub| SubId { queue: id, sub }) {
+        if tx.sub(sub)?.unseen_from != 0 {
+            tx.rows.put(&key::looking(sub), Bytes::new())?;
+        }
+    }
+    // Usually the timer is set already. It is not if compaction has stopped at this transaction.
+    let log = *log::state(tx, id)?;
+    match crate::tables::chunk::at_or_after(&tx.rows, id, first)?.zip(log.compaction) {
+        Some((chunk, settings)) => {
+            compact::wake(tx, id, chunk.published_at_ms().saturating_add(settings.lag_ms))
+        }
+        None => Ok(()),
+    }
+}
+
+fn load<S: Store>(tx: &Tx<'_, S>, id: QueueId, producer: u64) -> Result<Appender, StoreError> {
+    Ok(row::get(&tx.rows, &key::log_row(id, LogRow::Appender, producer))?.unwrap_or_default())
+}
+
+fn raise_epoch(row: &mut Appender, epoch: u32) {
+    if epoch > row.epoch {
+        (row.epoch, row.restarts) = (epoch, row.due_ms != 0);
+        row.batches.clear();
+    }
+}
+
+fn save<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    producer: u64,
+    mut row: Appender,
+) -> Result<(), StoreError> {
+    row.used_at_ms = tx.now_ms;
+    if row.due_ms == 0 {
+        row.due_ms = tx.now_ms.saturating_add(APPENDER_TTL_MS);
+        tx.rows.insert(&key::deadline_appender(row.due_ms, id, producer), Bytes::new())?;
+    }
+    tx.put_message(&key::log_row(id, LogRow::Appender, producer), &row)
+}
+
+/// Forgets a producer that has been idle for long enough, unless it has an open transaction.
+pub(super) fn expire<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), StoreError> {
+    let mut fields = Fields::of(timer);
+    let (producer, id) = (fields.u64()?, fields.queue()?);
+    tx.rows.delete(&Key::read(timer)?)?;
+    let place = key::log_row(id, LogRow::Appender, producer);
+    let Some(mut row) = row::get::<Appender>(&tx.rows, &place)? else { return Ok(()) };
+    row.due_ms = if row.is_open { tx.now_ms } else { row.used_at_ms }.saturating_add(APPENDER_TTL_MS);
+    if row.due_ms <= tx.now_ms || tx.find_queue(id)?.is_none() {
+        return tx.rows.delete(&place);
+    }
+    tx.rows.insert(&key::deadline_appender(row.due_ms, id, producer), Bytes::new())?;
+    tx.put_message(&place, &row)
+}

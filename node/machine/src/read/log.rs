@@ -1,0 +1,261 @@
+//! Reads any queue as a log of records with offsets.
+
+use bytes::Bytes;
+use quorate_simpoint::{Bug, planted};
+
+use super::error::ReadError;
+use super::numbers::numbers_from;
+use super::rows::queue_row;
+use crate::command::LogSettings;
+use crate::limits::{PAGE_MAX, PEEK_ROWS_MAX};
+use crate::log::{self, Hidden};
+use crate::lookup;
+use crate::ops::log_settings;
+use crate::reply::Refusal;
+use crate::store::{Read, StoreError};
+use crate::subs::retain;
+use crate::tables::chunk::{self, Chunk};
+use crate::tables::key::LogRow;
+use crate::tables::row::{self, Appender, Queue};
+use crate::tables::{Key, QueueId, key};
+
+pub use crate::tables::row::LogBounds;
+
+/// A queue, as a log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogInfo {
+    /// Its name.
+    pub name: String,
+    /// Tells it from earlier and later queues of its name. All partitions have the same.
+    pub origin: u64,
+    /// At least 1.
+    pub partitions: u32,
+    /// Absent for an ordinary queue.
+    pub settings: Option<LogSettings>,
+    /// Of its settings.
+    pub revision: u64,
+    /// Its offsets in this partition.
+    pub bounds: LogBounds,
+    /// Its id, as in [`Applied::queues`](crate::Applied::queues).
+    pub queue: u64,
+}
+
+/// What a reader of records wants.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Wanted {
+    /// The first offset.
+    pub offset: u64,
+    /// The most bytes of encoded messages.
+    pub bytes_max: usize,
+    /// It takes a first message that is larger.
+    pub needs_one: bool,
+    /// It stops at open transactions, and skips aborted ones.
+    pub is_committed: bool,
+    /// Batches without an event time from this one on may be skipped.
+    pub from_time_ms: u64,
+}
+
+/// Messages with consecutive offsets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stretch {
+    /// Of the first.
+    pub offset: u64,
+    /// When they were published.
+    pub published_at_ms: u64,
+    /// Of the encoded messages.
+    pub lengths: Vec<u32>,
+    /// Back to back.
+    pub messages: Bytes,
+}
+
+/// A part of a log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Records {
+    /// In order.
+    pub stretches: Vec<Stretch>,
+    /// Nothing else is to be read below this offset.
+    pub next: u64,
+}
+
+/// A producer that a partition remembers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AppenderInfo {
+    /// Its id.
+    pub producer: u64,
+    /// Its epoch.
+    pub epoch: u32,
+    /// Of its last message in that epoch.
+    pub last_sequence: Option<u32>,
+    /// When it last appended, or began or ended a transaction.
+    pub used_at_ms: u64,
+    /// The first offset of its open transaction.
+    pub open_from: Option<u64>,
+}
+
+/// Describes a queue, in the partition that `namespace` names.
+pub fn log(store: &impl Read, namespace: &str, queue: &str) -> Result<LogInfo, ReadError> {
+    Ok(info(store, lookup::whole_queue(store, namespace, queue)?.0, queue)?)
+}
+
+/// A page of a namespace's queues, as [`super::queues`] gives them.
+pub fn logs(store: &impl Read, namespace: &str, after: &str) -> Result<(Vec<LogInfo>, bool), ReadError> {
+    super::queues::page(store, namespace, (after, PAGE_MAX), |id, name| info(store, id, name))
+}
+
+fn info(store: &impl Read, id: QueueId, name: &str) -> Result<LogInfo, StoreError> {
+    let row = queue_row(store, id)?;
+    Ok(LogInfo {
+        name: name.into(),
+        origin: row.origin().unwrap_or(id.queue),
+        partitions: row.partitions().max(1),
+        settings: if row.log.is_some() { log_settings(store, id)? } else { None },
+        revision: row.revision,
+        bounds: bounds(store, id, &row)?,
+        queue: id.queue,
+    })
+}
+
+fn bounds(store: &impl Read, id: QueueId, row: &Queue) -> Result<LogBounds, StoreError> {
+    let first = match row.log {
+        Some(_) => 0,
+        None => chunk::from(store, id, 0)?.map_or(row.next_position, |chunk| chunk.first),
+    };
+    let bounds = row.log_bounds(first);
+    Ok(if planted(Bug::FetchPastStable) { LogBounds { stable: bounds.end, ..bounds } } else { bounds })
+}
+
+/// Reads records. An offset outside the log is refused, unless it was issued before a data loss.
+pub fn records(
+    store: &impl Read,
+    namespace: &str,
+    queue: &str,
+    wanted: Wanted,
+) -> Result<Records, ReadError> {
+    let id = lookup::queue(store, namespace, queue)?;
+    let row = queue_row(store, id)?;
+    let LogBounds { base, start, stable, end } = bounds(store, id, &row)?;
+    let (offset, mut at) = (wanted.offset, base.saturating_add(wanted.offset));
+    if offset < start || offset > end && at > numbers_from(store)? {
+        return Err(Refusal::OutOfRange { position: offset, first: start, next: end }.into());
+    }
+    let stop = base + if wanted.is_committed { stable } else { end };
+    let (mut reading, mut looked_at) = (Reading { wanted, base, stretches: Vec::new(), bytes: 0 }, 0);
+    while at < stop && looked_at < PEEK_ROWS_MAX as u64 {
+        let Some(chunk) = chunk::at_or_after(store, id, at)?.filter(|chunk| chunk.first < stop) else {
+            at = stop;
+            break;
+        };
+        let mut hidden = Hidden::of(store, id, row.log.is_some(), &chunk)?;
+        hidden.is_aborted &= wanted.is_committed;
+        looked_at += if chunk.has_key_hashes() { chunk.count() } else { 2 };
+        let is_early = row.log.is_some() && hidden.info.time_ms < wanted.from_time_ms;
+        at = match hidden.is_aborted || is_early {
+            true => chunk.end(),
+            false => reading.add(store, id, (&chunk, &hidden), at.max(chunk.first))?,
+        };
+        if at < chunk.end() {
+            break;
+        }
+    }
+    Ok(Records { stretches: reading.stretches, next: at - base })
+}
+
+struct Reading {
+    wanted: Wanted,
+    base: u64,
+    stretches: Vec<Stretch>,
+    bytes: usize,
+}
+
+impl Reading {
+    /// Adds a chunk from a position on, as far as it fits. Returns the position after that.
+    fn add(
+        &mut self,
+        store: &impl Read,
+        id: QueueId,
+        (chunk, hidden): (&Chunk, &Hidden),
+        mut at: u64,
+    ) -> Result<u64, StoreError> {
+        let (mut body, mut is_full) = (None, false);
+        let is_skipped =
+            |at| Ok::<_, StoreError>(hidden.contains(at) || retain::is_superseded(store, id, chunk, at)?);
+        while at < chunk.end() && !is_full {
+            let (first, mut lengths) = (at, Vec::new());
+            while at < chunk.end() && !is_skipped(at)? {
+                let length = chunk.bytes(at, at + 1) as usize;
+                // An empty message still takes space in a response.
+                let counted = length.max(size_of::<u64>());
+                is_full = self.bytes + counted > self.wanted.bytes_max
+                    && !(self.wanted.needs_one && self.bytes == 0);
+                if is_full {
+                    break;
+                }
+                (self.bytes, at) = (self.bytes + counted, at + 1);
+                lengths.push(length as u32);
+            }
+            if lengths.is_empty() {
+                at += u64::from(!is_full);
+                continue;
+            }
+            let body = match &body {
+                Some(body) => body,
+                None => body.insert(chunk::body(store, id, chunk)?),
+            };
+            let (offset, published_at_ms) = (first - self.base, chunk.published_at_ms());
+            self.stretches.push(Stretch {
+                offset,
+                published_at_ms,
+                lengths,
+                messages: chunk.stretch(body, first, at)?,
+            });
+        }
+        Ok(at)
+    }
+}
+
+/// An offset below which no message has an event time from `time_ms` on. Ordinary queues go by publish time.
+pub fn offset_at(store: &impl Read, namespace: &str, queue: &str, time_ms: u64) -> Result<u64, ReadError> {
+    let id = lookup::queue(store, namespace, queue)?;
+    let row = queue_row(store, id)?;
+    let LogBounds { base, start, end, .. } = bounds(store, id, &row)?;
+    let (mut low, mut high) = (base + start, base + end);
+    if row.log.is_none() {
+        return Ok(chunk::at_time(store, id, time_ms, low, high)? - base);
+    }
+    while low < high {
+        let middle = low + (high - low) / 2;
+        match chunk::at_or_after(store, id, middle)? {
+            Some(chunk) if log::info(store, id, &chunk)?.latest_ms < time_ms => low = chunk.end(),
+            _ => high = middle,
+        }
+    }
+    Ok(low - base)
+}
+
+/// A partition's producers from an id on, at most [`PAGE_MAX`].
+pub fn appenders(
+    store: &impl Read,
+    namespace: &str,
+    queue: &str,
+    from: u64,
+) -> Result<Vec<AppenderInfo>, ReadError> {
+    let id = lookup::queue(store, namespace, queue)?;
+    let (base, end) = (queue_row(store, id)?.base(), key::log_rows(id, LogRow::Appender).end());
+    let (mut from, mut found) = (key::log_row(id, LogRow::Appender, from), Vec::new());
+    while found.len() < PAGE_MAX as usize
+        && let Some((place, value)) = store.first(&from, &end)?
+    {
+        let Appender { epoch, batches, used_at_ms, transaction, .. } = row::decode(&place, value)?;
+        let last_sequence = batches.last().map(|last| (last.sequence + last.count - 1) & i32::MAX as u32);
+        let open_from = transaction.checked_sub(base);
+        found.push(AppenderInfo {
+            producer: key::last_u64(&place)?,
+            epoch,
+            last_sequence,
+            used_at_ms,
+            open_from,
+        });
+        from = Key::read(&place)?.next();
+    }
+    Ok(found)
+}

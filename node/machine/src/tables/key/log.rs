@@ -1,0 +1,44 @@
+//! Row keys for log queues: see [`Table::Log`].
+
+use super::{Due, Key, QueueId, Table};
+
+/// The kinds of rows in [`Table::Log`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub(crate) enum LogRow {
+    /// Value: `command::LogSettings`.
+    Settings = 0,
+    /// By producer. Value: `row::Appender`.
+    Appender = 1,
+    /// An open transaction, by its first position. Value: how many of its chunks are stored (u64).
+    Open = 2,
+    /// The same for an aborted one, while it has chunks. A transaction with neither row has committed.
+    Aborted = 3,
+    /// By the chunk's first position. Value: `row::LogChunk`.
+    Chunk = 4,
+    /// By the hash of a key (u128). Value: the latest position that compaction has seen of it (u64).
+    Latest = 5,
+    /// A chunk that is worth rewriting, by its first position. No value.
+    Sparse = 6,
+}
+
+/// All rows of one kind.
+pub(crate) fn log_rows(id: QueueId, kind: LogRow) -> Key {
+    Key::table(Table::Log).queue(id).u8(kind as u8)
+}
+
+pub(crate) fn log_row(id: QueueId, kind: LogRow, number: u64) -> Key {
+    log_rows(id, kind).u64(number)
+}
+
+pub(crate) fn log_latest(id: QueueId, hash: u128) -> Key {
+    log_rows(id, LogRow::Latest).u128(hash)
+}
+
+pub(crate) fn deadline_compaction(time_ms: u64, id: QueueId) -> Key {
+    Key::table(Table::Deadline).u64(time_ms).u8(Due::Compaction as u8).queue(id)
+}
+
+pub(crate) fn deadline_appender(time_ms: u64, id: QueueId, producer: u64) -> Key {
+    Key::table(Table::Deadline).u64(time_ms).u8(Due::Appender as u8).queue(id).u64(producer)
+}

@@ -1,0 +1,143 @@
+//! Row types for log queues and their producers. See [`super::Table::Log`].
+
+use super::row::Queue;
+use crate::command::Compaction;
+
+/// The offsets of a queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogBounds {
+    /// The position of offset 0.
+    pub base: u64,
+    /// The first that can be read.
+    pub start: u64,
+    /// The first that belongs to an open transaction, or else `end`.
+    pub stable: u64,
+    /// That of the next message.
+    pub end: u64,
+}
+
+impl Queue {
+    /// See [`LogBounds::base`].
+    pub(crate) fn base(&self) -> u64 {
+        self.log.map_or(self.former_last + 1, |log| log.base)
+    }
+
+    /// Its offsets, if nothing below the position `first` can be read.
+    pub(crate) fn log_bounds(&self, first: u64) -> LogBounds {
+        let base = self.base();
+        let start = first.max(self.log.map_or(0, |log| log.start.max(self.passed_to))).saturating_sub(base);
+        let [stable, end] =
+            [self.stable_end(), self.next_position].map(|it| it.saturating_sub(base).max(start));
+        LogBounds { base, start, stable, end }
+    }
+
+    /// The position at which readers and subscriptions stop.
+    pub(crate) fn stable_end(&self) -> u64 {
+        self.log.map(|log| log.undecided).filter(|first| *first != 0).unwrap_or(self.next_position)
+    }
+}
+
+/// The part of a log queue's state that is in its queue row. All numbers are positions.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct Log {
+    /// Of offset 0.
+    #[prost(uint64, tag = "1")]
+    pub base: u64,
+    /// Everything below it was trimmed.
+    #[prost(uint64, tag = "2")]
+    pub start: u64,
+    /// The first message of the oldest open transaction; 0: there is none.
+    #[prost(uint64, tag = "3")]
+    pub undecided: u64,
+    /// The latest event time so far.
+    #[prost(uint64, tag = "4")]
+    pub latest_ms: u64,
+    #[prost(message, optional, tag = "5")]
+    pub compaction: Option<Compaction>,
+    /// The keys of the messages below it are in the index.
+    #[prost(uint64, tag = "6")]
+    pub indexed_to: u64,
+    /// The tombstones below it are deleted.
+    #[prost(uint64, tag = "7")]
+    pub purged_to: u64,
+    /// The time of its compaction timer; 0: it has none.
+    #[prost(uint64, tag = "8")]
+    pub due_ms: u64,
+}
+
+/// What a log queue knows about a chunk.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct LogChunk {
+    /// None of its messages has a later event time.
+    #[prost(uint64, tag = "1")]
+    pub time_ms: u64,
+    /// The same for it and all earlier chunks, so it never decreases.
+    #[prost(uint64, tag = "2")]
+    pub latest_ms: u64,
+    /// The first position of its transaction; 0: it has none.
+    #[prost(uint64, tag = "3")]
+    pub transaction: u64,
+    /// A bit for each message that compaction has deleted.
+    #[prost(bytes = "vec", tag = "4")]
+    pub removed: Vec<u8>,
+    /// When compaction last indexed some of it; 0: never.
+    #[prost(uint64, tag = "5")]
+    pub indexed_at_ms: u64,
+    #[prost(bool, tag = "6")]
+    pub has_tombstones: bool,
+}
+
+impl LogChunk {
+    pub(crate) fn is_removed(&self, nth: u64) -> bool {
+        self.removed.get(nth as usize / 8).is_some_and(|bits| bits >> (nth % 8) & 1 == 1)
+    }
+
+    pub(crate) fn remove(&mut self, nth: u64) {
+        let at = nth as usize / 8;
+        self.removed.resize(self.removed.len().max(at + 1), 0);
+        self.removed[at] |= 1 << (nth % 8);
+    }
+
+    pub(crate) fn removed_count(&self) -> u64 {
+        self.removed.iter().map(|bits| u64::from(bits.count_ones())).sum()
+    }
+}
+
+/// A producer of [`crate::command::Append`] in one partition.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Appender {
+    #[prost(uint32, tag = "1")]
+    pub epoch: u32,
+    /// Its last batches in this epoch, oldest first.
+    #[prost(message, repeated, tag = "2")]
+    pub batches: Vec<AppendedBatch>,
+    /// Its epoch was raised, so its sequence starts at 0.
+    #[prost(bool, tag = "3")]
+    pub restarts: bool,
+    /// Of its last transaction.
+    #[prost(uint64, tag = "4")]
+    pub serial: u64,
+    #[prost(bool, tag = "5")]
+    pub is_open: bool,
+    /// The first position of its open transaction; 0: that has no message yet.
+    #[prost(uint64, tag = "6")]
+    pub transaction: u64,
+    #[prost(uint64, tag = "7")]
+    pub used_at_ms: u64,
+    /// The time of its expiry timer.
+    #[prost(uint64, tag = "8")]
+    pub due_ms: u64,
+}
+
+/// A batch that its producer may repeat.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct AppendedBatch {
+    #[prost(uint32, tag = "1")]
+    pub sequence: u32,
+    #[prost(uint32, tag = "2")]
+    pub count: u32,
+    #[prost(uint64, tag = "3")]
+    pub offset: u64,
+    #[prost(uint64, tag = "4")]
+    pub time_ms: u64,
+}

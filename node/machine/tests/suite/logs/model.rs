@@ -1,0 +1,248 @@
+//! Gives the same random history to a log queue and to a naive model, and compares them after each step.
+
+use std::collections::BTreeMap;
+
+use proptest::collection;
+use proptest::prelude::*;
+use quorate_machine::command::{DeleteSub, LogSettings, Marker, Sequence, Start};
+use quorate_machine::read;
+use quorate_machine::reply::Appended;
+
+use super::{LAG_MS, LOG, Record, TOMBSTONE_MS, compacted, decode, mark, subscribe, trim, update};
+use crate::common::World;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Fate {
+    Committed,
+    Open(u64),
+    Aborted,
+}
+
+#[derive(Default)]
+struct Producer {
+    epoch: u32,
+    serial: u64,
+    is_open: bool,
+    /// Each batch of this epoch: its first sequence number, its offset and its records.
+    sent: Vec<(u32, u64, Vec<Record>)>,
+}
+
+#[derive(Default)]
+struct Model {
+    log: Vec<(Record, Fate)>,
+    start: u64,
+    producers: BTreeMap<u64, Producer>,
+    is_compacted: bool,
+    was_compacted: bool,
+    /// What the subscription has to have from before it was created, and the offset after that.
+    subscribed: Option<(Vec<Record>, u64)>,
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    /// Keys, and whether each has a value.
+    Append(Option<u64>, Vec<(u8, bool)>),
+    /// Sends the producer's batch again that is this far from its last.
+    Repeat(u64, usize),
+    SkipSequence(u64),
+    /// A batch of the previous epoch, or one that disagrees about the transaction.
+    Stray(u64, bool),
+    /// Begins a transaction, or ends the open one.
+    Toggle {
+        producer: u64,
+        commits: bool,
+        fences: bool,
+    },
+    Trim(u64),
+    Compact(bool),
+    Subscribe,
+    Pass(u64),
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    let (producer, flag) = (|| 0..3u64, any::<bool>);
+    let records = collection::vec((0..5u8, prop::bool::weighted(0.8)), 1..6);
+    prop_oneof![
+        10 => (prop::option::weighted(0.8, producer()), records).prop_map(|(by, all)| Step::Append(by, all)),
+        2 => (producer(), 0..7usize).prop_map(|(by, back)| Step::Repeat(by, back)),
+        1 => producer().prop_map(Step::SkipSequence),
+        1 => (producer(), flag()).prop_map(|(by, is_old)| Step::Stray(by, is_old)),
+        6 => (producer(), flag(), prop::bool::weighted(0.2))
+            .prop_map(|(producer, commits, fences)| Step::Toggle { producer, commits, fences }),
+        1 => (0..4u64).prop_map(Step::Trim),
+        1 => prop::bool::weighted(0.8).prop_map(Step::Compact),
+        2 => Just(Step::Subscribe),
+        4 => prop_oneof![Just(1), Just(LAG_MS), Just(TOMBSTONE_MS)].prop_map(Step::Pass),
+    ]
+}
+
+impl Producer {
+    fn sequence(&self, producer: u64) -> Sequence {
+        let first = self.sent.last().map_or(0, |(first, _, records)| first + records.len() as u32);
+        Sequence { producer, epoch: self.epoch, first, is_transactional: self.is_open, follows: false }
+    }
+}
+
+impl Model {
+    fn stable(&self) -> u64 {
+        let open = self.log.iter().position(|(_, fate)| matches!(fate, Fate::Open(_)));
+        open.unwrap_or(self.log.len()) as u64
+    }
+
+    /// The committed records from an offset up to the first open transaction.
+    fn committed(&self, from: u64) -> Vec<(u64, Record)> {
+        let all = (0..self.stable()).zip(&self.log).filter(|(at, it)| *at >= from && it.1 == Fate::Committed);
+        all.map(|(at, (record, _))| (at, record.clone())).collect()
+    }
+
+    fn append(&mut self, world: &mut World, by: Option<u64>, keys: &[(u8, bool)]) {
+        let offset = self.log.len() as u64;
+        let record =
+            |(at, (key, has_value)): (u64, &(u8, bool))| (key.to_string(), has_value.then(|| at.to_string()));
+        let records = Vec::from_iter((offset..).zip(keys).map(record));
+        let sequence = by.map(|by| self.producers.entry(by).or_default().sequence(by));
+        assert_eq!(world.append(&records, sequence), Appended::Stored { offset, time_ms: world.clock_ms });
+        let fate =
+            sequence.filter(|it| it.is_transactional).map_or(Fate::Committed, |it| Fate::Open(it.producer));
+        self.log.extend(records.iter().map(|record| (record.clone(), fate)));
+        if let Some(Sequence { producer, first, .. }) = sequence {
+            self.producers.entry(producer).or_default().sent.push((first, offset, records));
+        }
+    }
+
+    /// Batches that must not be stored.
+    fn refuse(&mut self, world: &mut World, step: &Step) {
+        let (Step::Repeat(by, _) | Step::SkipSequence(by) | Step::Stray(by, _)) = *step else { return };
+        let Some(own) = self.producers.get(&by).filter(|it| !it.sent.is_empty()) else { return };
+        let (next, one) = (own.sequence(by), [("0".to_owned(), None)]);
+        let mut send = |sequence| world.append(&one, Some(sequence));
+        match *step {
+            Step::SkipSequence(_) => {
+                assert_eq!(send(Sequence { first: next.first + 1, ..next }), Appended::OutOfOrder)
+            }
+            Step::Stray(_, true) if own.epoch > 0 => {
+                assert_eq!(send(Sequence { epoch: own.epoch - 1, ..next }), Appended::Fenced)
+            }
+            Step::Stray(..) => assert_eq!(
+                send(Sequence { is_transactional: !own.is_open, ..next }),
+                Appended::NotInTransaction
+            ),
+            Step::Repeat(_, back) => {
+                let Some((first, offset, records)) = own.sent.iter().nth_back(back) else { return };
+                match world.append(records, Some(Sequence { first: *first, ..next })) {
+                    Appended::Stored { offset: known, .. } => assert!(back < 5 && known == *offset),
+                    other => assert!(back >= 5 && other == Appended::OutOfOrder),
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn toggle(&mut self, world: &mut World, producer: u64, commits: bool, fences: bool) {
+        let own = self.producers.entry(producer).or_default();
+        if fences {
+            own.epoch += 1;
+            own.sent.clear();
+        }
+        own.is_open ^= true;
+        own.serial += u64::from(own.is_open);
+        let (marker, fate) = match commits {
+            _ if own.is_open => (Marker::Begin, Fate::Open(producer)),
+            true => (Marker::Commit, Fate::Committed),
+            false => (Marker::Abort, Fate::Aborted),
+        };
+        // Coordinators repeat them.
+        (0..2).for_each(|_| drop(world.ok(mark(producer, own.epoch, own.serial, marker))));
+        self.log.iter_mut().filter(|it| it.1 == Fate::Open(producer)).for_each(|it| it.1 = fate);
+    }
+
+    fn step(&mut self, world: &mut World, step: &Step) {
+        match *step {
+            Step::Append(by, ref keys) => self.append(world, by, keys),
+            Step::Repeat(..) | Step::SkipSequence(_) | Step::Stray(..) => self.refuse(world, step),
+            Step::Toggle { producer, commits, fences } => self.toggle(world, producer, commits, fences),
+            Step::Trim(more) => {
+                self.start = (self.start + more).min(self.stable()).max(self.start);
+                world.ok(trim(self.start));
+            }
+            Step::Compact(compacts) => {
+                (self.is_compacted, self.was_compacted) = (compacts, self.was_compacted || compacts);
+                world.ok(update(if compacts { compacted() } else { LogSettings::default() }));
+            }
+            Step::Subscribe if self.subscribed.take().is_some() => {
+                world.ok(DeleteSub { queue: LOG.into(), name: "s".into(), ..DeleteSub::default() });
+            }
+            Step::Subscribe => {
+                self.subscribed =
+                    Some((world.records(true).into_iter().map(|it| it.1).collect(), self.stable()));
+                world.ok(subscribe("s"));
+            }
+            Step::Pass(ms) => world.pass(ms),
+        }
+        world.pass(0);
+        self.compare(world);
+    }
+
+    fn compare(&self, world: &World) {
+        let (bounds, committed, read) = (world.bounds(), self.committed(self.start), world.records(true));
+        assert_eq!(
+            [bounds.start, bounds.stable, bounds.end],
+            [self.start, self.stable(), self.log.len() as u64]
+        );
+        assert!(read.iter().all(|one| committed.contains(one)) && read.is_sorted(), "{read:?}");
+        assert_eq!(values(&read), values(&committed));
+        let native =
+            read::messages(&world.store, "", LOG, &Start::default(), 1000).expect("it exists").messages;
+        assert!(native.into_iter().map(|it| decode(it.message)).eq(read.iter().map(|it| it.1.clone())));
+        if !self.was_compacted {
+            assert_eq!(read, committed);
+            assert!(
+                world
+                    .records(false)
+                    .iter()
+                    .map(|it| &it.1)
+                    .eq(self.log[self.start as usize..].iter().map(|it| &it.0))
+            );
+        }
+        if let Some((before, from)) = &self.subscribed {
+            let (found, _) = read::peek(&world.store, "", LOG, "s", 0, 1000, None).expect("it exists");
+            let expected = before.iter().cloned().chain(self.committed(*from).into_iter().map(|it| it.1));
+            assert_eq!(
+                Vec::from_iter(found.into_iter().map(|it| decode(it.message))),
+                Vec::from_iter(expected)
+            );
+        }
+    }
+
+    /// Once nothing holds it back, compaction leaves exactly the latest values.
+    fn finish(&mut self, world: &mut World) {
+        let open = Vec::from_iter(self.producers.iter().filter(|(_, it)| it.is_open).map(|(by, _)| *by));
+        open.into_iter().for_each(|producer| self.toggle(world, producer, producer == 0, false));
+        if self.subscribed.is_some() {
+            self.step(world, &Step::Subscribe);
+        }
+        (0..3).for_each(|_| self.step(world, &Step::Pass(TOMBSTONE_MS)));
+        if self.is_compacted {
+            assert_eq!(world.records(false).len(), values(&self.committed(self.start)).len());
+        }
+    }
+}
+
+/// The state that a reader of these records ends with.
+fn values(records: &[(u64, Record)]) -> BTreeMap<&str, &str> {
+    let latest =
+        BTreeMap::from_iter(records.iter().map(|(_, (key, value))| (key.as_str(), value.as_deref())));
+    latest.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { max_shrink_iters: 300, ..ProptestConfig::with_cases(96) })]
+
+    #[test]
+    fn log_queue_matches_the_model(is_compacted: bool, steps in collection::vec(step(), 1..60)) {
+        let (world, mut model) = (&mut World::with_log(LogSettings::default()), Model::default());
+        model.step(world, &Step::Compact(is_compacted));
+        steps.iter().for_each(|step| model.step(world, step));
+        model.finish(world);
+    }
+}

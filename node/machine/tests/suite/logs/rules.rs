@@ -1,0 +1,123 @@
+//! Examples of the rules for log queues.
+
+use quorate_machine::command::{
+    Append, BeginEpoch, DeleteQueue, LogSettings, Marker, QueueSettings, Sequence, Start, UpdateQueue,
+};
+use quorate_machine::limits::APPENDER_TTL_MS;
+use quorate_machine::read::{self, ReadError, Wanted};
+use quorate_machine::reply::{Appended, Refusal};
+use quorate_machine::tables::Table;
+
+use super::{LAG_MS, LOG, PARTITION, append, compacted, create, mark, record, subscribe, trim};
+use crate::common::World;
+
+fn offset(appended: Appended) -> u64 {
+    let Appended::Stored { offset, .. } = appended else { panic!("{appended:?}") };
+    offset
+}
+
+fn stored_bytes(world: &World) -> u64 {
+    read::namespace(&world.store, "default").expect("it exists").bytes
+}
+
+#[test]
+fn recreated_log_starts_at_offset_0_and_leaves_no_rows_behind() {
+    let mut world = World::with_log(compacted());
+    for _ in 0..2 {
+        assert_eq!(offset(world.append(&[record("a", "1")], Some(Sequence::default()))), 0);
+        world.pass(LAG_MS);
+        world.ok(DeleteQueue { name: LOG.into(), ..DeleteQueue::default() });
+        world.pass(APPENDER_TTL_MS);
+        assert!(
+            world.store.rows().all(|(key, _)| ![Table::Log as u8, Table::Deadline as u8].contains(&key[0]))
+        );
+        world.ok(BeginEpoch { numbers_from: 5000 });
+        world.ok(create(compacted()));
+    }
+}
+
+#[test]
+fn sequence_wraps_and_an_idle_producer_is_forgotten() {
+    let mut world = World::with_log(LogSettings::default());
+    let (two, at) =
+        ([record("a", "1"), record("a", "2")], |first| Some(Sequence { first, ..Sequence::default() }));
+    assert_eq!(offset(world.append(&two, at(i32::MAX as u32))), 0);
+    assert_eq!(world.append(&two, at(0)), Appended::OutOfOrder);
+    assert_eq!(offset(world.append(&two, at(1))), 2);
+    world.pass(APPENDER_TTL_MS);
+    assert_eq!(read::appenders(&world.store, PARTITION, LOG, 0).expect("it exists"), []);
+    assert_eq!(
+        world.append(&two, Some(Sequence { first: 9, follows: true, ..Sequence::default() })),
+        Appended::OutOfOrder
+    );
+    assert_eq!(offset(world.append(&two, at(9))), 4);
+}
+
+#[test]
+fn compaction_frees_the_bytes_of_replaced_messages_in_a_batch_that_is_partly_kept() {
+    let mut world = World::with_log(compacted());
+    let large = "x".repeat(1000);
+    world.append(&[record("a", &large), record("kept", "1"), record("b", &large), record("c", &large)], None);
+    world.append(&[record("a", "2"), record("b", "2"), record("c", "2")], None);
+    world.pass(LAG_MS - 1);
+    assert!(stored_bytes(&world) > 3000 && world.records(true).len() == 7);
+    world.pass(1);
+    assert!(stored_bytes(&world) < 100);
+    assert_eq!(Vec::from_iter(world.records(true).into_iter().map(|it| it.0)), [1, 4, 5, 6]);
+    world.ok(subscribe("late"));
+    assert_eq!(read::stat(&world.store, "", LOG, "late").expect("it exists").length, 4);
+    let keyless = Append { lacks_keys: true, ..append(&[record("", "1")], None) };
+    assert!(matches!(world.one(keyless.into()), Err(Refusal::Invalid { field: "key", .. })));
+}
+
+#[test]
+fn retention_and_trimming_move_the_start_but_keep_what_a_subscription_has() {
+    let mut world = World::with_log(LogSettings { retention_ms: 5000, ..LogSettings::default() });
+    world.append(&[record("a", "1"), record("b", "2")], None);
+    world.pass(5000);
+    assert_eq!((world.bounds().start, stored_bytes(&world)), (2, 0));
+    world.append(&[record("c", "3"), record("d", "4")], None);
+    world.ok(subscribe("workers"));
+    world.ok(trim(3));
+    assert_eq!(world.records(true), [(3, record("d", "4"))]);
+    let native = read::messages(&world.store, "", LOG, &Start::default(), 10).expect("it exists");
+    assert_eq!(
+        (native.messages.len(), read::stat(&world.store, "", LOG, "workers").expect("it").length),
+        (1, 2)
+    );
+    for offset in [2, 5] {
+        let read = read::records(&world.store, PARTITION, LOG, Wanted { offset, ..Wanted::default() });
+        assert!(matches!(read, Err(ReadError::Refused(Refusal::OutOfRange { first: 3, next: 4, .. }))));
+    }
+    assert!(matches!(world.one(trim(5).into()), Err(Refusal::OutOfRange { .. })));
+    let forgetful =
+        UpdateQueue { name: LOG.into(), queue: QueueSettings::default(), ..UpdateQueue::default() };
+    assert!(matches!(world.one(forgetful.into()), Err(Refusal::Invalid { field: "retain", .. })));
+}
+
+#[test]
+fn time_lookup_finds_the_first_batch_with_a_late_enough_event_time() {
+    let mut world = World::with_log(LogSettings::default());
+    for time_ms in [100, 300, 200, 400] {
+        world.ok(Append { time_ms: Some(time_ms), ..append(&[record("a", "1")], None) });
+    }
+    let found =
+        [0, 100, 101, 250, 301, 401].map(|time| read::offset_at(&world.store, PARTITION, LOG, time).ok());
+    assert_eq!(found, [0, 0, 1, 1, 3, 4].map(Some));
+}
+
+#[test]
+fn late_marks_neither_reopen_a_transaction_nor_decide_the_next_one() {
+    let mut world = World::with_log(LogSettings::default());
+    let batch = |first| Some(Sequence { first, is_transactional: true, ..Sequence::default() });
+    world.ok(mark(0, 0, 1, Marker::Abort));
+    world.ok(mark(0, 0, 1, Marker::Begin));
+    assert_eq!(world.append(&[record("a", "1")], batch(0)), Appended::NotInTransaction);
+    world.ok(mark(0, 0, 2, Marker::Begin));
+    world.append(&[record("a", "2")], batch(0));
+    world.ok(mark(0, 0, 1, Marker::Commit));
+    assert_eq!((world.bounds().stable, world.bounds().end), (0, 1));
+    // A coordinator that has lost data does not know the open one.
+    world.ok(mark(0, 0, 3, Marker::Commit));
+    assert_eq!((world.bounds().stable, world.records(true)), (1, vec![]));
+}

@@ -1,0 +1,60 @@
+//! The ports of the Kafka gateway. Their connections share the limit of the client port.
+
+use std::sync::Arc;
+
+use quorate_raft::transport::{BoxedIo, Listener};
+use tonic::transport::server::Connected as _;
+
+use super::listen::slots::{Call, Slot, Slots};
+use super::listen::{self, Connection};
+use crate::service::connections::ConnectionId;
+
+/// A connection has to send the length of its first request soon.
+const GREETING_BYTES: usize = 4;
+
+/// A bound port, with the TLS settings of the client port.
+pub struct KafkaPort {
+    /// The `host:port` at which its clients reach this node.
+    pub advertised: String,
+    pub(crate) listener: Box<dyn Listener>,
+    pub(crate) slots: Slots,
+}
+
+/// An accepted connection.
+pub struct KafkaConnection {
+    /// Its bytes.
+    pub io: BoxedIo,
+    /// The user that its certificate names.
+    pub user: Option<String>,
+    /// Its place among the node's connections.
+    pub seat: Seat,
+}
+
+/// A connection's place. It may be taken away while the connection is not busy.
+pub struct Seat(Arc<Slot>);
+
+/// Marks a connection as busy until it is dropped.
+pub struct Busy {
+    _call: Call,
+}
+
+impl Seat {
+    /// Which connection it is.
+    pub fn id(&self) -> ConnectionId {
+        self.0.id()
+    }
+
+    /// See [`Busy`].
+    pub fn busy(&self) -> Busy {
+        Busy { _call: self.0.call() }
+    }
+}
+
+impl KafkaPort {
+    /// The next connection that has a place.
+    pub async fn accept(&mut self) -> KafkaConnection {
+        let io = listen::accept(&mut self.listener, &self.slots, GREETING_BYTES).await;
+        let Connection { slot, user, .. } = io.connect_info();
+        KafkaConnection { io: Box::new(io), user: user.map(|name| name.to_string()), seat: Seat(slot) }
+    }
+}

@@ -1,0 +1,119 @@
+//! Stores the state of Kafka's coordinators under reserved keys of a namespace's KV.
+//!
+//! The gateway checks the grants for groups and transactional ids itself. A write names the versions that it
+//! depends on, so the state machine refuses that of a replaced coordinator or an earlier generation.
+
+use quorate_machine::command::{Condition, Put, Require, RequireVersion, Transact};
+use quorate_machine::limits::PAGE_MAX;
+use quorate_machine::read::{self, KvEntry};
+use quorate_simpoint::{Bug, planted};
+use quorate_storage::state::StateReader;
+
+use crate::service::error::{CommandError, QueryError, Unavailable};
+use crate::service::{Context, Service, reply};
+use crate::shards::ShardId;
+
+/// A page of keys.
+#[derive(Debug, Clone, Default)]
+pub struct LedgerPage {
+    /// In order.
+    pub entries: Vec<KvEntry>,
+    /// Whether others follow.
+    pub has_more: bool,
+    /// How often the shard has lost data.
+    pub data_loss_epoch: u64,
+}
+
+/// Changes that apply together.
+#[derive(Debug, Clone, Default)]
+pub struct LedgerWrite {
+    /// Keys with the versions that they must have; 0: absent.
+    pub requires: Vec<(String, u64)>,
+    /// Writes and deletions.
+    pub puts: Vec<Put>,
+    /// It decides a transaction, so it has to be on one side of a backup's cut.
+    pub is_decision: bool,
+    /// It adds state, so it needs disk space.
+    pub needs_space: bool,
+}
+
+impl Service {
+    /// The keys with a prefix that follow `after`, as far as this node has applied the log.
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub fn ledger(&self, context: &Context, prefix: &str, after: &str) -> Result<LedgerPage, QueryError> {
+        self.look(context, |state: &StateReader<'_>| {
+            let (entries, has_more) = read::kv_keys(state, context.namespace(), prefix, after, PAGE_MAX)?;
+            Ok(LedgerPage { entries, has_more, data_loss_epoch: read::data_loss_epoch(state)? })
+        })
+    }
+
+    /// Writes keys. Returns the new version of the first.
+    ///
+    /// # Errors
+    /// See [`CommandError`]. Another version is `PreconditionFailed`.
+    pub async fn write_ledger(&self, context: &Context, write: LedgerWrite) -> Result<u64, CommandError> {
+        let (served, LedgerWrite { requires, puts: put, is_decision, needs_space }) =
+            (context.served()?, write);
+        if needs_space {
+            self.check_room(&served.shard)?;
+        }
+        let require =
+            |(key, version)| Require { condition: Some(Condition::Version(RequireVersion { key, version })) };
+        let (namespace, require) = (context.namespace().into(), requires.into_iter().map(require).collect());
+        let pending = {
+            let is_gated = is_decision && !planted(Bug::DecisionDuringBackup);
+            let _open = if is_gated { Some(served.relays.gate.read().await) } else { None };
+            self.submit(&context.vouched(false), Transact { namespace, require, put, ..Transact::default() })
+                .await?
+        };
+        Ok(reply::<Transact>(&served.shard, pending.answer().await)?.versions.first().copied().unwrap_or(0))
+    }
+
+    /// The namespaces in a shard that have keys with a prefix.
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub async fn ledger_namespaces(&self, shard: ShardId, prefix: &str) -> Result<Vec<String>, QueryError> {
+        let (served, mut found, mut after) =
+            (self.served(shard).ok_or(Unavailable::NoQuorum)?, Vec::new(), String::new());
+        loop {
+            let look = |state: &StateReader<'_>| {
+                let (page, more) = read::namespaces(state, &after, PAGE_MAX)?;
+                for one in page {
+                    after = one.name;
+                    let is_used = !read::kv_keys(state, &after, prefix, "", 1)?.0.is_empty();
+                    found.extend(is_used.then(|| after.clone()));
+                }
+                Ok::<_, read::ReadError>(more)
+            };
+            if !served.shard.read(look).await?.0? {
+                return Ok(found);
+            }
+        }
+    }
+
+    /// The Raft term in which this node leads the context's shard. What a coordinator keeps in memory holds for
+    /// one term.
+    ///
+    /// # Errors
+    /// It does not lead it.
+    pub fn term(&self, context: &Context) -> Result<u64, Unavailable> {
+        let shard = self.shard(context)?;
+        let now = shard.leadership.borrow().clone();
+        if now.mine && shard.replica.is_in_touch() { Ok(now.term) } else { Err(Unavailable::NoQuorum) }
+    }
+
+    /// Returns when this node no longer leads the context's shard, or stops.
+    pub async fn deposed(&self, context: &Context) {
+        if let Ok(shard) = self.shard(context) {
+            self.0.stopping.run_until_cancelled(shard.lost_leadership()).await;
+        }
+    }
+
+    /// The time of the context's shard, in milliseconds since 1970.
+    pub fn time_ms(&self, context: &Context) -> u64 {
+        self.shard(context).map_or(0, |shard| shard.time.likely_ms())
+    }
+}

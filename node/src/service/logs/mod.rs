@@ -1,0 +1,321 @@
+//! Serves queues as logs of records with offsets, for the Kafka gateway.
+//!
+//! `ledger` stores what the gateway's coordinators know, and `peers` connects the gateways of all nodes.
+
+mod ledger;
+mod peers;
+
+use futures::future::{BoxFuture, join_all};
+use quorate_machine::command::{
+    Append, CreateLog, CreateSub, DeleteSub, LogSettings, Mark, Permission, TrimLog, UpdateLog,
+};
+use quorate_machine::read::{self, AppenderInfo, LogInfo, ReadError, Records, Wanted};
+use quorate_machine::reply::{Appended, Refusal};
+use quorate_storage::state::StateReader;
+use quorate_terms::partitions::bind;
+
+use super::access::credentials::Credentials;
+use super::access::{Need, Subject};
+use super::describe::Describe as _;
+use super::error::{AdmitError, CommandError, Overload, QueryError, Unavailable};
+use super::send_budget::Permit;
+use super::{Context, Service, Target, check, reply};
+use crate::shards::proposal::Urgency;
+
+pub use crate::shards::delivery::Watch;
+pub use ledger::{LedgerPage, LedgerWrite};
+pub use peers::{Gateway, GatewayNode, GroupOffset};
+
+impl Service {
+    /// Admits a request to a namespace that any node answers, whether or not it has the namespace's shard.
+    ///
+    /// # Errors
+    /// See [`AdmitError`].
+    pub async fn admit_anywhere(
+        &self,
+        credentials: &Credentials,
+        namespace: &str,
+    ) -> Result<Context, AdmitError> {
+        Ok(self.admit_for(credentials, Target::Node).await?.in_namespace(namespace))
+    }
+
+    /// An admitted request's context for a partition of its namespace, if that is in the same shard.
+    pub fn in_partition(&self, context: &Context, partition: u32) -> Option<Context> {
+        let namespace = bind(context.namespace(), partition);
+        (self.0.directory.catalogue().shard_of(&namespace) == context.shard())
+            .then(|| context.in_namespace(&namespace))
+    }
+
+    /// Returns once this node has everything that the shard confirmed before the call.
+    ///
+    /// # Errors
+    /// It does not lead the shard.
+    pub async fn catch_up(&self, context: &Context) -> Result<(), QueryError> {
+        self.query(context, [Need::Nothing], |_| Ok(())).await.map(drop)
+    }
+
+    /// Reads what this node has applied. [`Self::catch_up`] before it makes that linearizable.
+    fn look<T>(
+        &self,
+        context: &Context,
+        look: impl FnOnce(&StateReader<'_>) -> Result<T, ReadError>,
+    ) -> Result<T, QueryError> {
+        let state = self.shard(context)?.state().read();
+        if !context.principal().is_current(&state).map_err(ReadError::from)? {
+            return Err(Unavailable::AccessChanged.into());
+        }
+        Ok(look(&state)?)
+    }
+
+    /// A queue, as far as this node has applied the log.
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub fn log(&self, context: &Context, queue: &str) -> Result<LogInfo, QueryError> {
+        context.permit(Need::Any(queue))?;
+        self.look(context, |state| read::log(state, context.namespace(), queue))
+    }
+
+    /// All queues that the caller may see, likewise.
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub fn logs(&self, context: &Context) -> Result<Vec<LogInfo>, QueryError> {
+        let (mut all, mut more) = (Vec::<LogInfo>::new(), true);
+        while more {
+            let after = all.last().map_or("", |last| &last.name);
+            let (page, goes_on) =
+                self.look(context, |state| read::logs(state, context.namespace(), after))?;
+            all.extend(page);
+            more = goes_on;
+        }
+        all.retain(|log| context.permit(Need::Any(&log.name)).is_ok());
+        Ok(all)
+    }
+
+    /// Records of a queue, likewise.
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub fn records(&self, context: &Context, queue: &str, wanted: Wanted) -> Result<Records, QueryError> {
+        let may = |permission| context.permit(Need::To(permission, Subject::Queue(queue)));
+        may(Permission::Consume).or_else(|denied| may(Permission::Peek).map_err(|_| denied))?;
+        self.look(context, |state| read::records(state, context.namespace(), queue, wanted))
+    }
+
+    /// See [`read::offset_at`].
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub fn offset_at(&self, context: &Context, queue: &str, time_ms: u64) -> Result<u64, QueryError> {
+        context.permit(Need::Any(queue))?;
+        self.look(context, |state| read::offset_at(state, context.namespace(), queue, time_ms))
+    }
+
+    /// See [`read::appenders`].
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub fn appenders(
+        &self,
+        context: &Context,
+        queue: &str,
+        from: u64,
+    ) -> Result<Vec<AppenderInfo>, QueryError> {
+        context.permit(Need::Any(queue))?;
+        self.look(context, |state| read::appenders(state, context.namespace(), queue, from))
+    }
+
+    /// How many messages of a subscription are ready.
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub fn ready(&self, context: &Context, queue: &str, subscription: &str) -> Result<u64, QueryError> {
+        context.permit(Need::To(Permission::Consume, Subject::Queue(queue)))?;
+        self.look(context, |state| Ok(read::stat(state, context.namespace(), queue, subscription)?.ready))
+    }
+
+    /// Signals the changes of a queue.
+    ///
+    /// # Errors
+    /// Too many wait already.
+    pub fn watch_log(&self, context: &Context, log: &LogInfo) -> Result<Watch, QueryError> {
+        Ok(self.shard(context)?.hub.watch_queue(log.queue).ok_or(Overload::Watches)?)
+    }
+
+    /// Makes a response of a length, and again once the namespace's share of the send budget has room for it.
+    pub async fn within_send_budget<T>(
+        &self,
+        owner: &str,
+        mut make: impl FnMut() -> (T, usize),
+    ) -> (T, Option<Permit>) {
+        let Ok(made) = self.send_budget().make(owner, || Ok::<_, std::convert::Infallible>(make())).await;
+        made
+    }
+
+    /// Takes a batch into the order of commands. The future has the result.
+    ///
+    /// # Errors
+    /// Nothing was stored, unless the future's error is [`CommandError::Unknown`].
+    pub async fn append(
+        &self,
+        context: &Context,
+        mut batch: Append,
+        has_amqp_properties: bool,
+    ) -> Result<BoxFuture<'static, Result<Appended, CommandError>>, CommandError> {
+        if has_amqp_properties {
+            let mut each =
+                Vec::from_iter(batch.lengths.iter().map(|it| batch.messages.split_to(*it as usize)));
+            context.principal().remove_false_user_ids(context.namespace(), &mut each);
+            (batch.lengths, batch.messages) = quorate_machine::command::Publish::pack(&each);
+        }
+        let (served, count) = (context.served()?, batch.lengths.len() as u64);
+        let command = check(context, Append { namespace: context.namespace().into(), ..batch }.into())?;
+        let (shard, bytes) = (served.shard.clone(), command.bytes());
+        self.check_room(&shard)?;
+        // The batch counts against the budget while it waits for the rate limit.
+        let room = served.admission.room(context.owner(), bytes).await?;
+        self.let_publish(context, count).await?;
+        let pending = shard.take(command, Urgency::AtOnce, room).await?;
+        let (meters, since) = (self.meters(), tokio::time::Instant::now());
+        Ok(Box::pin(async move {
+            let done = reply::<Append>(&shard, pending.answer().await);
+            match &done {
+                Ok(Appended::Stored { .. }) => meters.published(count as u32, since.elapsed()),
+                Ok(_) => {}
+                Err(error) => meters.refused(error.describe().reason),
+            }
+            done
+        }))
+    }
+
+    /// Begins or resolves transactions in partitions of one shard.
+    ///
+    /// # Errors
+    /// The first failure. A transaction in a queue that is gone needs no resolution.
+    pub async fn mark(&self, context: &Context, marks: Vec<Mark>) -> Result<(), CommandError> {
+        let (served, mut pending) = (context.served()?, Vec::new());
+        for mark in marks {
+            let _open = served.relays.gate.read().await;
+            let begins = mark.marker() == quorate_machine::command::Marker::Begin;
+            let taken = self.submit(context, mark).await?;
+            pending.push(async move {
+                match reply::<Mark>(&served.shard, taken.answer().await) {
+                    Err(CommandError::Refused(Refusal::UnknownQueue(_) | Refusal::Invalid { .. }))
+                        if !begins =>
+                    {
+                        Ok(())
+                    }
+                    done => done,
+                }
+            });
+        }
+        join_all(pending).await.into_iter().collect()
+    }
+
+    /// Creates a log queue.
+    ///
+    /// # Errors
+    /// See [`CommandError`].
+    pub async fn create_log(
+        &self,
+        context: &Context,
+        (name, partitions): (&str, u32),
+        settings: LogSettings,
+    ) -> Result<(), CommandError> {
+        context.permit(Need::To(Permission::Manage, Subject::Queue(name)))?;
+        self.check_room_for_queue(context, name)?;
+        self.await_deletion(context, name).await?;
+        if self.partition_shards(context).await?.len() < partitions as usize {
+            return Err(Refusal::TooFewPartitions(partitions).into());
+        }
+        let (namespace, name) = (context.namespace().into(), name.into());
+        self.propose(context, CreateLog { namespace, name, partitions, settings }).await
+    }
+
+    /// Keeps waiting for a change of a queue that has not reached all its partitions, until a deadline.
+    ///
+    /// # Errors
+    /// The change's own error, or [`CommandError::InTransit`] after the deadline.
+    pub async fn await_partitions(
+        &self,
+        context: &Context,
+        (queue, deadline): (&str, tokio::time::Instant),
+        mut done: Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
+        while matches!(done, Err(CommandError::InTransit(_))) && tokio::time::Instant::now() < deadline {
+            // A blocked outbox is reported at once.
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+            done = self.await_definitions(context, queue).await;
+        }
+        done
+    }
+
+    /// The shard of each partition of the context's namespace.
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub async fn partition_shards(&self, context: &Context) -> Result<Vec<u32>, QueryError> {
+        let look = |state: &StateReader<'_>| read::partition_shards(state, context.namespace());
+        Ok(super::partitions::without_gaps(
+            context.shard(),
+            self.query(context, [Need::Something], look).await?.0,
+        ))
+    }
+
+    /// Replaces the settings of a log queue that has this revision.
+    ///
+    /// # Errors
+    /// See [`CommandError`].
+    pub async fn update_log(
+        &self,
+        context: &Context,
+        log: LogInfo,
+        settings: LogSettings,
+    ) -> Result<(), CommandError> {
+        let LogInfo { name, revision, .. } = log;
+        self.propose(context, UpdateLog { namespace: context.namespace().into(), name, settings, revision })
+            .await
+    }
+
+    /// Deletes the records below an offset, or all. Returns the first offset.
+    ///
+    /// # Errors
+    /// See [`CommandError`].
+    pub async fn trim_log(
+        &self,
+        context: &Context,
+        queue: &str,
+        offset: Option<u64>,
+    ) -> Result<u64, CommandError> {
+        self.propose(context, TrimLog { namespace: context.namespace().into(), queue: queue.into(), offset })
+            .await
+    }
+
+    /// Creates the subscription of a share group, for which `consume` is enough. Returns whether it is new.
+    ///
+    /// # Errors
+    /// See [`CommandError`].
+    pub async fn share_log(&self, context: &Context, create: CreateSub) -> Result<bool, CommandError> {
+        context.permit(Need::To(Permission::Consume, Subject::Queue(&create.queue)))?;
+        let create = CreateSub { namespace: context.namespace().into(), ..create };
+        match self.propose(&context.vouched(true), create).await {
+            Err(CommandError::Refused(Refusal::SubscriptionExists(_))) => Ok(false),
+            done => done.map(|sub| sub.created),
+        }
+    }
+
+    /// Deletes such a subscription, if it exists.
+    ///
+    /// # Errors
+    /// See [`CommandError`].
+    pub async fn unshare_log(&self, context: &Context, queue: &str, name: &str) -> Result<(), CommandError> {
+        context.permit(Need::To(Permission::Consume, Subject::Queue(queue)))?;
+        let delete =
+            DeleteSub { namespace: context.namespace().into(), queue: queue.into(), name: name.into() };
+        match self.propose(&context.vouched(true), delete).await {
+            Err(CommandError::Refused(Refusal::UnknownQueue(_) | Refusal::UnknownSubscription(_))) => Ok(()),
+            done => done,
+        }
+    }
+}

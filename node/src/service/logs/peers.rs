@@ -1,0 +1,133 @@
+//! Lets the gateways of a cluster find and call each other over the peer port.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use quorate_machine::read;
+
+use crate::cluster::directory::hosts;
+use crate::service::access::Need;
+use crate::service::error::QueryError;
+use crate::service::{Context, FIRST, Service};
+use crate::shards::ShardId;
+
+/// A gateway, as the gateways of other nodes call it. The node does not interpret the bytes.
+pub trait Gateway: Send + Sync {
+    /// Answers a call.
+    fn answer(self: Arc<Self>, call: Bytes) -> BoxFuture<'static, Bytes>;
+
+    /// See [`Service::group_offsets`].
+    fn offsets(
+        self: Arc<Self>,
+        context: Context,
+        group: String,
+    ) -> BoxFuture<'static, Result<(Vec<GroupOffset>, bool), QueryError>>;
+}
+
+/// What a Kafka group has committed for a partition.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct GroupOffset {
+    /// The group.
+    pub group: String,
+    /// The queue.
+    pub topic: String,
+    /// The partition.
+    pub partition: u32,
+    /// The next offset that the group reads.
+    pub offset: i64,
+    /// The offset of the partition's next record, unless its shard is unavailable.
+    pub end: Option<u64>,
+    /// How many offsets the group is behind, likewise.
+    pub lag: Option<u64>,
+}
+
+/// A node that may have a gateway.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GatewayNode {
+    /// Its id in the cluster.
+    pub id: u64,
+    /// `host:port` for other nodes.
+    pub peer_addr: String,
+}
+
+impl Service {
+    /// From now on this gateway answers other nodes.
+    pub fn set_gateway(&self, gateway: Weak<dyn Gateway>) {
+        *self.0.gateway.write() = Some(gateway);
+    }
+
+    /// Runs a task that ends once the node is stopping. The node waits for it before it closes its files.
+    pub fn spawn_for_gateway(&self, task: impl Future<Output: Send + 'static> + Send + 'static) {
+        self.0.streams.spawn(task);
+    }
+
+    /// The answer of this node's gateway, if it has one.
+    pub async fn answer_gateway(&self, call: Bytes) -> Option<Bytes> {
+        let gateway = self.0.gateway.read().as_ref()?.upgrade()?;
+        self.0.stopping.run_until_cancelled(gateway.answer(call)).await
+    }
+
+    /// The offsets of a group, or of all that the caller may see, and whether there are more.
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub async fn group_offsets(
+        &self,
+        context: &Context,
+        group: &str,
+    ) -> Result<(Vec<GroupOffset>, bool), QueryError> {
+        self.query(context, [Need::Something], |state| read::namespace(state, context.namespace())).await?;
+        self.applied_offsets(context, group).await
+    }
+
+    /// The same, as far as this node has applied the log.
+    pub(in crate::service) async fn applied_offsets(
+        &self,
+        context: &Context,
+        group: &str,
+    ) -> Result<(Vec<GroupOffset>, bool), QueryError> {
+        let gateway = self.0.gateway.read().as_ref().and_then(Weak::upgrade);
+        match gateway {
+            Some(gateway) => gateway.offsets(context.clone(), group.into()).await,
+            None => Ok((Vec::new(), false)),
+        }
+    }
+
+    /// Calls the gateway of another node.
+    ///
+    /// # Errors
+    /// Why there was no answer. The call may have had its effect.
+    pub async fn call_gateway(
+        &self,
+        peer_addr: &str,
+        call: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, String> {
+        self.0.directory.call_gateway(peer_addr, call, timeout).await
+    }
+
+    /// All nodes, this one included.
+    pub fn gateway_nodes(&self) -> Vec<GatewayNode> {
+        let node = |it: quorate_raft::Member| GatewayNode { id: it.id, peer_addr: it.peer.peer_addr };
+        self.nodes().members.into_iter().map(node).collect()
+    }
+
+    /// The ids of the nodes that hold a shard.
+    pub fn replica_nodes(&self, shard: ShardId) -> Vec<u64> {
+        match self.served(FIRST).filter(|_| shard == FIRST) {
+            Some(first) => first.shard.replica.membership().members.iter().map(|member| member.id).collect(),
+            None => hosts(&self.0.directory.catalogue().layout, shard).map(|node| node.id).collect(),
+        }
+    }
+
+    /// The shards that this node leads, each with its term.
+    pub fn led_shards(&self) -> Vec<(ShardId, u64)> {
+        let led = |served: &Arc<crate::service::served::Served>| {
+            let now = served.shard.leadership.borrow().clone();
+            (now.mine && served.shard.replica.is_in_touch()).then(|| (served.shard.id(), now.term))
+        };
+        self.all_served().iter().filter_map(led).collect()
+    }
+}

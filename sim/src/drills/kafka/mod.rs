@@ -1,0 +1,250 @@
+//! Tests Kafka transactions over three shards, an idempotent producer, compaction and a group, while nodes
+//! crash and are cut off. Then it restores a backup that was taken under load.
+
+mod group;
+mod peer;
+mod writer;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use futures::future::{join_all, join3};
+use kafka_protocol::ResponseError as Code;
+use kafka_protocol::messages::CreateTopicsRequest;
+use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+
+use super::harness::{LOAD, NODES, OPERATOR, Outcome, Stage, ms};
+use super::shards::{SLOW, loss, separate, settle};
+use crate::disk::Loss;
+use crate::seed::Rng;
+use group::Member;
+use peer::{Peer, Place, topic};
+use writer::Writer;
+
+const EVENTS: &str = "events";
+const COMPACTED: Place = ("state", 1);
+const PLAIN: Place = ("plain", 2);
+/// What each transaction writes to.
+const PLACES: [Place; 4] = [(EVENTS, 0), (EVENTS, 1), (EVENTS, 2), COMPACTED];
+const WRITERS: usize = 4;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Fate {
+    /// Open, or aborted.
+    Hidden,
+    /// Its commit was requested.
+    Unknown,
+    Committed,
+}
+
+struct History {
+    /// By number: each transaction's writer and fate.
+    transactions: RefCell<Vec<(usize, Fate)>>,
+    /// The confirmed records of the idempotent producer.
+    plain: Cell<u64>,
+    is_closed: Cell<bool>,
+    has_ended: Cell<bool>,
+    rng: RefCell<Rng>,
+}
+
+impl History {
+    fn begin(&self, writer: usize) -> u64 {
+        self.transactions.borrow_mut().push((writer, Fate::Hidden));
+        self.transactions.borrow().len() as u64 - 1
+    }
+
+    fn decide(&self, number: u64, fate: Fate) {
+        self.transactions.borrow_mut()[number as usize].1 = fate;
+    }
+
+    fn below(&self, end: u64) -> u64 {
+        self.rng.borrow_mut().below(end)
+    }
+
+    fn with(&self, fate: Fate) -> BTreeSet<u64> {
+        (0..)
+            .zip(&*self.transactions.borrow())
+            .filter(|(_, it)| it.1 == fate)
+            .map(|(number, _)| number)
+            .collect()
+    }
+
+    fn check_visible(&self, numbers: &[u64]) -> Outcome {
+        let hidden = numbers.iter().find(|it| self.transactions.borrow()[**it as usize].1 == Fate::Hidden);
+        hidden.map_or(Ok(()), |number| {
+            Err(format!("a record of the open or aborted transaction {number} was read"))
+        })
+    }
+}
+
+fn told(code: Code) -> String {
+    format!("a Kafka request failed with {code:?}")
+}
+
+/// Runs a Kafka client on the operator's host.
+fn ask<T: 'static, F: Future<Output = Outcome<T>> + 'static>(
+    stage: &mut Stage,
+    what: &str,
+    work: impl Fn(Peer) -> F + Clone + 'static,
+) -> Outcome<T> {
+    let host = Rc::clone(&stage.world.clients[OPERATOR]);
+    stage.ask(what, move |_| {
+        let done = Box::pin(work(Peer::new(&host)));
+        async move { Ok(done.await) }
+    })?
+}
+
+pub(super) fn run(stage: &mut Stage) -> Outcome {
+    set_up(stage)?;
+    let first =
+        ask(stage, "join the group", async |mut peer| Member::default().join(&mut peer).await.map_err(told))?;
+    let history = start_load(stage);
+    for _ in 0..3 {
+        let (node, goal) = (stage.any_node(), history.with(Fate::Committed).len() + 4);
+        match stage.rng.below(3) {
+            0 => stage.world.crash(node, Loss::Unsynced),
+            1 => stage.fail_power_within(node, 40),
+            _ => {
+                let others = Vec::from_iter(NODES.filter(|other| *other != node));
+                separate(stage, &[node], &others, true);
+                stage.wait(ms(2500))?;
+                separate(stage, &[node], &others, false);
+            }
+        }
+        stage.until("transactions commit", |_| history.with(Fate::Committed).len() >= goal)?;
+    }
+    settle(stage)?;
+    let backup = loss::back_up(stage)?;
+    history.is_closed.set(true);
+    stage.until("the producers finish", |_| history.has_ended.get())?;
+    check_group(stage, first)?;
+    check(stage, &history, true)?;
+    loss::restore_all(stage, &backup)?;
+    check(stage, &history, false).map_err(|why| format!("after the restore: {why}"))
+}
+
+fn set_up(stage: &mut Stage) -> Outcome {
+    for node in NODES {
+        stage.world.nodes[node].has_kafka.set(true);
+        stage.world.crash(node, Loss::Nothing);
+    }
+    stage.ask("add shards", async |client| {
+        client.with_timeout(SLOW).namespaces().add_partitions("default", 3, 3).await
+    })?;
+    settle(stage)?;
+    ask(stage, "create the topics", async |mut peer| {
+        let config = |(name, value): (&'static str, &'static str)| {
+            CreatableTopicConfig::default().with_name(name.into()).with_value(Some(value.into()))
+        };
+        let compacted = [("cleanup.policy", "compact"), ("min.compaction.lag.ms", "0")].map(config);
+        for (name, configs) in [(EVENTS, Vec::new()), (PLAIN.0, Vec::new()), (COMPACTED.0, compacted.into())]
+        {
+            let one = CreatableTopic::default()
+                .with_name(topic(name))
+                .with_num_partitions(3)
+                .with_replication_factor(-1);
+            let request = CreateTopicsRequest::default().with_topics(vec![one.with_configs(configs)]);
+            match peer.call(&request, 5, |it| it.topics[0].error_code).await {
+                Ok(_) | Err(Code::TopicAlreadyExists) => {}
+                Err(code) => return Err(told(code)),
+            }
+        }
+        Ok(())
+    })
+}
+
+fn start_load(stage: &mut Stage) -> Rc<History> {
+    let (transactions, plain, is_closed, has_ended) = Default::default();
+    let history =
+        Rc::new(History { transactions, plain, is_closed, has_ended, rng: stage.rng.fork().into() });
+    let (own, host, books) =
+        (Rc::clone(&history), Rc::clone(&stage.world.clients[LOAD]), Rc::clone(&stage.books));
+    stage.add_load(move |_| {
+        let (history, host, books) = (Rc::clone(&own), Rc::clone(&host), Rc::clone(&books));
+        async move {
+            let (history, report) = (&*history, |done: Outcome| {
+                done.err().into_iter().for_each(|why| drop(books.broken.replace(Some(why))))
+            });
+            let choose = || (!history.is_closed.get()).then(|| history.below(4) > 0);
+            let writer = |nth| Writer { peer: Peer::new(&host), history, nth };
+            let transact = async |nth| report(writer(nth).run(choose).await.map_err(told));
+            let write =
+                async { report(writer::write_plainly(&mut Peer::new(&host), history).await.map_err(told)) };
+            let read = async { report(follow(Peer::new(&host), history).await) };
+            Box::pin(join3(join_all((0..WRITERS).map(transact)), write, read)).await;
+            // The last record of the compacted key is an aborted one.
+            let mut last = [true, false].into_iter();
+            report(Box::pin(writer(0).run(|| last.next())).await.map_err(told));
+            history.has_ended.set(true);
+        }
+    });
+    history
+}
+
+/// Reads a partition while transactions are open.
+async fn follow(mut peer: Peer, history: &History) -> Outcome {
+    let mut offset = 0;
+    while !history.is_closed.get() {
+        let mut numbers = Vec::new();
+        peer.fetch(PLACES[1], &mut offset, &mut numbers).await.map_err(told)?;
+        history.check_visible(&numbers)?;
+    }
+    Ok(())
+}
+
+/// The group has survived the faults without a rebalance, and an earlier generation cannot commit.
+fn check_group(stage: &mut Stage, first: Member) -> Outcome {
+    ask(stage, "check the group", move |mut peer| {
+        let first = first.clone();
+        async move {
+            first.heartbeat(&mut peer).await.map_err(told)?;
+            first.join(&mut peer).await.map_err(told)?.commit(&mut peer, 2).await.map_err(told)?;
+            match (first.commit(&mut peer, 1).await, group::committed(&mut peer, group::GROUP).await) {
+                (Err(Code::IllegalGeneration), Ok(2)) => Ok(()),
+                other => Err(format!("an earlier generation has committed: {other:?}")),
+            }
+        }
+    })
+}
+
+/// Each transaction is in all partitions and offsets, or in none. With `is_whole`, nothing confirmed is lost.
+fn check(stage: &mut Stage, history: &Rc<History>, is_whole: bool) -> Outcome {
+    stage.wait(ms(500))?;
+    let (logs, plain, offsets) = ask(stage, "read everything", async |mut peer| {
+        let (mut logs, mut offsets) = (Vec::new(), Vec::new());
+        for place in PLACES {
+            logs.push(peer.read_all(place).await.map_err(told)?);
+        }
+        for nth in 0..WRITERS {
+            offsets.push(group::committed(&mut peer, &writer::name(nth)).await.map_err(told)?);
+        }
+        Ok((logs, peer.read_all(PLAIN).await.map_err(told)?, offsets))
+    })?;
+    logs.iter().try_for_each(|log| history.check_visible(log))?;
+    let found = BTreeSet::from_iter(logs[0].iter().copied());
+    let last_of = |nth| {
+        found
+            .iter()
+            .rfind(|it| history.transactions.borrow()[**it as usize].0 == nth)
+            .map_or(-1, |it| *it as i64)
+    };
+    let is_same =
+        |log: &Vec<u64>| log.len() == found.len() && log.iter().all(|number| found.contains(number));
+    let demands = [
+        (logs[..3].iter().all(is_same), "the partitions have different transactions"),
+        ((0..WRITERS).map(last_of).eq(offsets.iter().copied()), "the offsets do not match the records"),
+        (
+            logs[3].last().is_some_and(|last| !is_whole || Some(last) == found.last()),
+            "compaction has lost the latest value",
+        ),
+        (logs[3].len() < found.len(), "nothing was compacted"),
+        (plain.iter().copied().eq(0..plain.len() as u64), "the idempotent producer has a gap or a duplicate"),
+        (!is_whole || found.is_superset(&history.with(Fate::Committed)), "a committed transaction is lost"),
+        (!is_whole || plain.len() as u64 == history.plain.get(), "a confirmed record is lost"),
+    ];
+    demands
+        .iter()
+        .find(|it| !it.0)
+        .map_or(Ok(()), |(_, why)| Err(format!("{why}: {logs:?}, offsets {offsets:?}")))
+}

@@ -1,0 +1,156 @@
+//! A minimal Kafka client. Instead of asking for metadata, it tries the nodes in turn.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+use kafka_protocol::ResponseError as Code;
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::{FetchRequest, ProduceRequest, RequestHeader, ResponseHeader, TopicName};
+use kafka_protocol::protocol::{Decodable, Encodable as _, HeaderVersion as _, Request};
+use kafka_protocol::records::{
+    Compression, Record, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
+};
+use quorate_client::BoxedIo;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::time::{sleep, timeout};
+
+use crate::drills::harness::{NODES, ms};
+use crate::world::{ClientHost, KAFKA_PORT};
+
+/// A topic and a partition.
+pub(super) type Place = (&'static str, i32);
+
+pub(super) struct Peer {
+    host: Rc<ClientHost>,
+    open: BTreeMap<usize, BoxedIo>,
+    node: usize,
+}
+
+/// A producer's id and epoch.
+#[derive(Clone, Copy)]
+pub(super) struct Producer {
+    pub id: i64,
+    pub epoch: i16,
+    pub is_transactional: bool,
+}
+
+pub(super) fn topic(name: &'static str) -> TopicName {
+    TopicName(name.into())
+}
+
+impl Peer {
+    pub(super) fn new(host: &Rc<ClientHost>) -> Self {
+        Self { host: Rc::clone(host), open: BTreeMap::new(), node: 0 }
+    }
+
+    /// Repeats a request until its answer has no error that clients retry.
+    pub(super) async fn call<R: Request>(
+        &mut self,
+        request: &R,
+        version: i16,
+        code: impl Fn(&R::Response) -> i16,
+    ) -> Result<R::Response, Code> {
+        loop {
+            let answer = timeout(ms(5000), self.once(request, version)).await.ok().flatten();
+            match answer.map(|answer| (Code::try_from_code(code(&answer)), answer)) {
+                Some((None, answer)) => return Ok(answer),
+                Some((Some(code), _)) if !code.is_retriable() && code != Code::ConcurrentTransactions => {
+                    return Err(code);
+                }
+                Some(_) => {}
+                None => drop(self.open.remove(&self.node)),
+            }
+            self.node = (self.node + 1) % NODES.len();
+            sleep(ms(if self.node == 0 { 20 } else { 1 })).await;
+        }
+    }
+
+    async fn once<R: Request>(&mut self, request: &R, version: i16) -> Option<R::Response> {
+        let io = match self.open.remove(&self.node) {
+            Some(io) => io,
+            None => self.host.dial_port(self.node, KAFKA_PORT).await.ok()?,
+        };
+        let (io, mut body, mut frame) =
+            (self.open.entry(self.node).or_insert(io), BytesMut::new(), Vec::new());
+        let header = RequestHeader::default().with_request_api_key(R::KEY).with_request_api_version(version);
+        header.encode(&mut body, R::header_version(version)).expect("a valid header");
+        request.encode(&mut body, version).expect("a valid request");
+        frame.put_u32(body.len() as u32);
+        io.write_all(&[&frame[..], &body].concat()).await.ok()?;
+        frame.resize(io.read_u32().await.ok()? as usize, 0);
+        io.read_exact(&mut frame).await.ok()?;
+        let mut frame = Bytes::from(frame);
+        ResponseHeader::decode(&mut frame, R::Response::header_version(version)).expect("a valid header");
+        Some(R::Response::decode(&mut frame, version).expect("a valid response"))
+    }
+
+    /// Writes a number under the key `k`.
+    pub(super) async fn produce(
+        &mut self,
+        (name, index): Place,
+        by: Producer,
+        sequence: i32,
+        number: u64,
+    ) -> Result<(), Code> {
+        let record = Record {
+            transactional: by.is_transactional,
+            control: false,
+            delete_horizon: false,
+            partition_leader_epoch: 0,
+            producer_id: by.id,
+            producer_epoch: by.epoch,
+            timestamp_type: TimestampType::Creation,
+            offset: 0,
+            sequence,
+            timestamp: 1,
+            key: Some("k".into()),
+            value: Some(number.to_string().into()),
+            headers: Default::default(),
+        };
+        let (mut batch, options) =
+            (BytesMut::new(), RecordEncodeOptions { version: 2, compression: Compression::None });
+        RecordBatchEncoder::encode(&mut batch, [&record], &options).expect("a valid record");
+        let data = PartitionProduceData::default().with_index(index).with_records(Some(batch.freeze()));
+        let data = TopicProduceData::default().with_name(topic(name)).with_partition_data(vec![data]);
+        let request = ProduceRequest::default().with_acks(-1).with_topic_data(vec![data]);
+        self.call(&request, 9, |it| it.responses[0].partition_responses[0].error_code).await.map(drop)
+    }
+
+    /// Reads committed numbers from an offset, and advances that. Returns whether the log has nothing more.
+    pub(super) async fn fetch(
+        &mut self,
+        (name, index): Place,
+        offset: &mut i64,
+        numbers: &mut Vec<u64>,
+    ) -> Result<bool, Code> {
+        let wanted = FetchPartition::default()
+            .with_partition(index)
+            .with_fetch_offset(*offset)
+            .with_partition_max_bytes(4096);
+        let wanted = FetchTopic::default().with_topic(topic(name)).with_partitions(vec![wanted]);
+        let request = FetchRequest::default()
+            .with_isolation_level(1)
+            .with_min_bytes(1)
+            .with_max_wait_ms(200)
+            .with_topics(vec![wanted]);
+        let mut answer = self.call(&request, 12, |it| it.responses[0].partitions[0].error_code).await?;
+        let data = answer.responses.remove(0).partitions.remove(0);
+        let batches =
+            RecordBatchDecoder::decode_all(&mut data.records.unwrap_or_default()).expect("valid batches");
+        for record in batches.into_iter().flat_map(|batch| batch.records) {
+            *offset = record.offset + 1;
+            let value = record.value.filter(|_| !record.control);
+            numbers.extend(value.map(|it| String::from_utf8_lossy(&it).parse::<u64>().expect("a number")));
+        }
+        Ok(*offset >= data.high_watermark)
+    }
+
+    /// All committed numbers, once no transaction is open.
+    pub(super) async fn read_all(&mut self, place: Place) -> Result<Vec<u64>, Code> {
+        let (mut offset, mut numbers) = (0, Vec::new());
+        while !self.fetch(place, &mut offset, &mut numbers).await? {}
+        Ok(numbers)
+    }
+}

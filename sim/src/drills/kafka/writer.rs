@@ -1,0 +1,134 @@
+//! Kafka producers: transactional ones, which write a number to every partition, and an idempotent one.
+
+use kafka_protocol::ResponseError as Code;
+use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use kafka_protocol::messages::txn_offset_commit_request::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::{
+    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest, TransactionalId,
+    TxnOffsetCommitRequest,
+};
+use tokio::time::sleep;
+
+use super::group::group;
+use super::peer::{Peer, Producer, topic};
+use super::{EVENTS, Fate, History, PLACES, PLAIN};
+use crate::drills::harness::ms;
+
+const TIMEOUT_MS: i32 = 8000;
+
+pub(super) fn name(writer: usize) -> String {
+    format!("writer{writer}")
+}
+
+async fn init(peer: &mut Peer, id: Option<TransactionalId>) -> Result<Producer, Code> {
+    let is_transactional = id.is_some();
+    let request =
+        InitProducerIdRequest::default().with_transactional_id(id).with_transaction_timeout_ms(TIMEOUT_MS);
+    let answer = peer.call(&request, 4, |it| it.error_code).await?;
+    Ok(Producer { id: answer.producer_id.0, epoch: answer.producer_epoch, is_transactional })
+}
+
+/// Writes 0, 1, 2 and so on while the history is open.
+pub(super) async fn write_plainly(peer: &mut Peer, history: &History) -> Result<(), Code> {
+    let producer = init(peer, None).await?;
+    while !history.is_closed.get() {
+        let next = history.plain.get();
+        peer.produce(PLAIN, producer, next as i32, next).await?;
+        history.plain.set(next + 1);
+        sleep(ms(100)).await;
+    }
+    Ok(())
+}
+
+pub(super) struct Writer<'a> {
+    pub peer: Peer,
+    pub history: &'a History,
+    pub nth: usize,
+}
+
+impl Writer<'_> {
+    fn id(&self) -> TransactionalId {
+        TransactionalId(name(self.nth).into())
+    }
+
+    /// Runs transactions, with `choose` deciding each, until that says to stop. Only a timeout may fence it.
+    pub(super) async fn run(mut self, mut choose: impl FnMut() -> Option<bool>) -> Result<(), Code> {
+        loop {
+            let id = Some(self.id());
+            let producer = init(&mut self.peer, id).await?;
+            for sequence in 0.. {
+                let Some(commits) = choose() else { return Ok(()) };
+                match self.transact(producer, sequence, commits).await {
+                    Err(Code::InvalidProducerEpoch | Code::InvalidTxnState) => break,
+                    done => done?,
+                }
+            }
+        }
+    }
+
+    async fn transact(&mut self, by: Producer, sequence: i32, commits: bool) -> Result<(), Code> {
+        let (id, number) = (self.id(), self.history.begin(self.nth));
+        let topics = PLACES.map(|(name, index)| {
+            AddPartitionsToTxnTopic::default().with_name(topic(name)).with_partitions(vec![index])
+        });
+        let add = AddPartitionsToTxnRequest::default()
+            .with_v3_and_below_transactional_id(id.clone())
+            .with_v3_and_below_producer_id(by.id.into())
+            .with_v3_and_below_producer_epoch(by.epoch)
+            .with_v3_and_below_topics(topics.into());
+        self.peer
+            .call(&add, 3, |it| {
+                it.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
+            })
+            .await?;
+        self.send_offset(by, number).await?;
+        // Long enough to span the snapshots of a backup.
+        sleep(ms(self.history.below(500))).await;
+        for place in PLACES {
+            self.peer.produce(place, by, sequence, number).await?;
+        }
+        self.history.decide(number, if commits { Fate::Unknown } else { Fate::Hidden });
+        let end = EndTxnRequest::default().with_transactional_id(id).with_producer_id(by.id.into());
+        self.peer
+            .call(&end.with_producer_epoch(by.epoch).with_committed(commits), 3, |it| it.error_code)
+            .await?;
+        self.history.decide(number, if commits { Fate::Committed } else { Fate::Hidden });
+        // A late batch must not be stored, so its number stays hidden.
+        if self.history.below(4) == 0 {
+            let again = AddOffsetsToTxnRequest::default()
+                .with_transactional_id(self.id())
+                .with_group_id(group(&name(self.nth)));
+            // This succeeds only once the last transaction is resolved everywhere.
+            self.peer
+                .call(&again.with_producer_id(by.id.into()).with_producer_epoch(by.epoch), 3, |it| {
+                    it.error_code
+                })
+                .await?;
+            let _ = self.peer.produce(PLACES[0], by, sequence + 1, self.history.begin(self.nth)).await;
+            return Err(Code::InvalidTxnState);
+        }
+        Ok(())
+    }
+
+    /// The writer's group gets the number as its offset.
+    async fn send_offset(&mut self, by: Producer, number: u64) -> Result<(), Code> {
+        let (id, group) = (self.id(), group(&name(self.nth)));
+        let add =
+            AddOffsetsToTxnRequest::default().with_transactional_id(id.clone()).with_group_id(group.clone());
+        self.peer
+            .call(&add.with_producer_id(by.id.into()).with_producer_epoch(by.epoch), 3, |it| it.error_code)
+            .await?;
+        let offset = TxnOffsetCommitRequestPartition::default().with_committed_offset(number as i64);
+        let commit = TxnOffsetCommitRequest::default()
+            .with_transactional_id(id)
+            .with_group_id(group)
+            .with_producer_id(by.id.into())
+            .with_producer_epoch(by.epoch)
+            .with_topics(vec![
+                TxnOffsetCommitRequestTopic::default().with_name(topic(EVENTS)).with_partitions(vec![offset]),
+            ]);
+        self.peer.call(&commit, 3, |it| it.topics[0].partitions[0].error_code).await.map(drop)
+    }
+}
