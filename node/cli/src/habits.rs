@@ -22,7 +22,7 @@ const HABITS: &[(&[&str], &str)] = &[
         "bind a queue with `quorate queue create --route`, then publish to a subject with `quorate route`",
     ),
     (
-        &["group", "groups", "consumer-groups", "--group"],
+        &["group", "consumer-groups", "--group"],
         "a consumer group is a subscription here: see `quorate sub create` and `quorate receive --sub`",
     ),
     (

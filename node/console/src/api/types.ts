@@ -8,6 +8,7 @@ export type Excerpt = Schemas['Excerpt'];
 export type FoundMessage = Schemas['FoundMessage'];
 export type Grant = Schemas['Grant'];
 export type Identity = Schemas['Identity'];
+export type KafkaOffset = Schemas['KafkaOffset'];
 export type Layout = Schemas['Shards'];
 export type Member = Schemas['Member'];
 export type Message = Schemas['Message'];
@@ -37,16 +38,6 @@ export type Status = Omit<Schemas['MessageStatus'], 'progress' | 'result'> & { p
 
 /** What a search found in one subscription. */
 export type Matches = Omit<Schemas['SubscriptionMatches'], 'status'> & { status?: Status };
-
-/** A Kafka group's committed offset. `end` and `lag` are null while the partition's shard is unavailable. */
-export interface KafkaOffset {
-  group: string;
-  topic: string;
-  partition: number;
-  offset: number;
-  end?: number | null;
-  lag?: number | null;
-}
 
 /** Names a subscription. */
 export interface Source {

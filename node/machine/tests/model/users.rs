@@ -46,7 +46,12 @@ fn shaped(shape: usize) -> User {
         1 => User { tokens, grants: vec![admin()], ..User::default() },
         // Some day it does not get in any more.
         2 => User { tokens: vec![token("a", 9)], grants: vec![admin()], ..User::default() },
-        3 => User { password, tokens, grants: vec![grant("default", 0, "*", &[Permission::Admin])] },
+        3 => User {
+            scram: Vec::new(),
+            password,
+            tokens,
+            grants: vec![grant("default", 0, "*", &[Permission::Admin])],
+        },
         _ => {
             let subject =
                 grant("default", Resource::Subject.into(), "a.*", &[Permission::Publish, Permission::Peek]);

@@ -7,7 +7,9 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{FetchRequest, ProduceRequest, RequestHeader, ResponseHeader, TopicName};
+use kafka_protocol::messages::{
+    FetchRequest, ProduceRequest, RequestHeader, ResponseHeader, TopicName, TransactionalId,
+};
 use kafka_protocol::protocol::{Decodable, Encodable as _, HeaderVersion as _, Request};
 use kafka_protocol::records::{
     Compression, Record, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
@@ -26,6 +28,7 @@ pub(super) struct Peer {
     host: Rc<ClientHost>,
     open: BTreeMap<usize, BoxedIo>,
     node: usize,
+    pub transactional_id: Option<TransactionalId>,
 }
 
 /// A producer's id and epoch.
@@ -42,7 +45,7 @@ pub(super) fn topic(name: &'static str) -> TopicName {
 
 impl Peer {
     pub(super) fn new(host: &Rc<ClientHost>) -> Self {
-        Self { host: Rc::clone(host), open: BTreeMap::new(), node: 0 }
+        Self { host: Rc::clone(host), open: BTreeMap::new(), node: 0, transactional_id: None }
     }
 
     /// Repeats a request until its answer has no error that clients retry.
@@ -114,7 +117,10 @@ impl Peer {
         RecordBatchEncoder::encode(&mut batch, [&record], &options).expect("a valid record");
         let data = PartitionProduceData::default().with_index(index).with_records(Some(batch.freeze()));
         let data = TopicProduceData::default().with_name(topic(name)).with_partition_data(vec![data]);
-        let request = ProduceRequest::default().with_acks(-1).with_topic_data(vec![data]);
+        let request = ProduceRequest::default()
+            .with_transactional_id(self.transactional_id.clone())
+            .with_acks(-1)
+            .with_topic_data(vec![data]);
         self.call(&request, 9, |it| it.responses[0].partition_responses[0].error_code).await.map(drop)
     }
 

@@ -24,6 +24,7 @@ pub(super) fn name(writer: usize) -> String {
 
 async fn init(peer: &mut Peer, id: Option<TransactionalId>) -> Result<Producer, Code> {
     let is_transactional = id.is_some();
+    peer.transactional_id.clone_from(&id);
     let request =
         InitProducerIdRequest::default().with_transactional_id(id).with_transaction_timeout_ms(TIMEOUT_MS);
     let answer = peer.call(&request, 4, |it| it.error_code).await?;

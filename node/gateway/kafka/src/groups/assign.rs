@@ -139,7 +139,12 @@ mod tests {
 
     #[tokio::test]
     async fn new_member_gets_its_even_share_only_after_the_owner_has_given_it_up() {
-        let live = &mut Live::new("g", Group { kind: Kind::Consumer.into(), ..Group::default() }, true);
+        let live = &mut Live::new(
+            "g",
+            Group { kind: Kind::Consumer.into(), ..Group::default() },
+            true,
+            quorate_budget::Budget::new(1 << 20).share(""),
+        );
         let assigned = |live: &Live, id: &str| BTreeSet::from_iter(live.group.members[id].assigned.clone());
         join(live, "first");
         let all = assigned(live, "first");

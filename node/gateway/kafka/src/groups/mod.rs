@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::{Either, select};
 use kafka_protocol::ResponseError as Code;
 use prost::Message as _;
 use quorate_budget::{Budget, Permit};
@@ -169,7 +170,10 @@ async fn keep_time(gateway: Arc<Shared>, context: Context, key: (String, String)
         let changed = slot.changed.notified();
         if let Some(deadline) = deadline {
             let deposed = gateway.service.deposed(&context);
-            let _ = timeout_at(deadline, futures::future::select(Box::pin(changed), Box::pin(deposed))).await;
+            let woken = timeout_at(deadline, select(Box::pin(changed), Box::pin(deposed))).await;
+            if matches!(woken, Ok(Either::Right(_))) {
+                *slot.held.lock().await = None;
+            }
         } else if timeout_at(Instant::now() + IDLE_FOR, changed).await.is_err() {
             let mut slots = gateway.groups.slots.lock();
             // Only the map and this task have it.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures::future::select_all;
+use futures::future::{Either, select, select_all};
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
@@ -28,7 +28,7 @@ pub(crate) async fn fetch(caller: &Caller, request: FetchRequest) -> FetchRespon
     if request.session_id != 0 {
         return build!(FetchResponse { error_code: Code::FetchSessionIdNotFound.code() });
     }
-    let deadline =
+    let mut deadline =
         Instant::now() + FETCH_WAIT_MAX.min(Duration::from_millis(request.max_wait_ms.max(0) as u64));
     let (service, mut partitions, mut sources) =
         (caller.service(), caller.partitions(true), Vec::<Source>::new());
@@ -70,7 +70,10 @@ pub(crate) async fn fetch(caller: &Caller, request: FetchRequest) -> FetchRespon
         }
         let deposed =
             select_all(Vec::from_iter(shards.values().map(|context| Box::pin(service.deposed(context)))));
-        let _ = timeout_at(deadline, futures::future::select(select_all(changes), deposed)).await;
+        // A node that is stopping may still count as the leader, so waiting again would never yield.
+        if let Ok(Either::Right(_)) = timeout_at(deadline, select(select_all(changes), deposed)).await {
+            deadline = Instant::now();
+        }
     }
 }
 
