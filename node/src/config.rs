@@ -163,6 +163,18 @@ impl Config {
         }
     }
 
+    /// Each address to listen on, with its setting.
+    fn addresses(&self) -> Vec<(&'static str, &String)> {
+        let mut addresses = vec![
+            ("client-addr", &self.client_addr),
+            ("peer-addr", &self.peer_addr),
+            ("http-addr", &self.http_addr),
+        ];
+        addresses.extend(self.amqp_addr.iter().map(|addr| ("amqp-addr", addr)));
+        addresses.extend(self.kafka.addrs.iter().map(|addr| ("kafka-addr", addr)));
+        addresses
+    }
+
     /// Checks what can be checked without touching anything.
     pub fn check(&self) -> Result<(), Invalid> {
         let invalid = |key, problem: &str| Err(Invalid { key, problem: problem.into() });
@@ -179,13 +191,7 @@ impl Config {
         if self.data_dir.as_os_str().is_empty() {
             return invalid("data-dir", "must not be empty");
         }
-        let mut addresses = vec![
-            ("client-addr", &self.client_addr),
-            ("peer-addr", &self.peer_addr),
-            ("http-addr", &self.http_addr),
-        ];
-        addresses.extend(self.amqp_addr.iter().map(|addr| ("amqp-addr", addr)));
-        addresses.extend(self.kafka.addrs.iter().map(|addr| ("kafka-addr", addr)));
+        let addresses = self.addresses();
         self.kafka.check()?;
         for &(key, addr) in &addresses {
             if split_addr(addr).is_none() {

@@ -13,6 +13,11 @@ KAFKA_PYTHON_EXCLUDED = {
     "test_create_describe_delete_acls": "needs ACLs",
     "test_create_partitions": "assigns replicas, and to broker 0",
     "test_kafka_consumer_unsupported_encoding": "expects a fetched batch to be compressed",
+    "test_elect_leaders": "Raft elects leaders",
+    "test_describe_log_dirs": "partitions have no directories",
+    "test_alter_replica_log_dirs": "partitions have no directories",
+    "test_alter_partition_reassignments": "shards move, not partitions",
+    "test_list_partition_reassignments": "shards move, not partitions",
 }
 
 
@@ -36,7 +41,7 @@ def kafka_python(*extra: str) -> int:
 SUITES: dict[str, tuple[Callable[..., int], int]] = {
     "librdkafka": (partial(librdkafka.suite, librdkafka.CLASSIC, "3.9.0", "default"), 69),
     "librdkafka-share": (partial(librdkafka.suite, librdkafka.SHARE, "4.2.0", "spread"), 14),
-    "kafka-python": (kafka_python, 48),
+    "kafka-python": (kafka_python, 43),
 }
 
 if __name__ == "__main__":

@@ -141,7 +141,8 @@ def test_malformed_batches_are_refused_whole(target):
         "huge record": (crafted(varints(2**31 - 1)), Code.INVALID_RECORD),
         "huge key": (crafted(record(varints(0, 0, 0, 2**31 - 1))), Code.INVALID_RECORD),
         "huge header count": (crafted(record(varints(0, 0, 0, -1, -1, 2**31 - 1))), Code.INVALID_RECORD),
-        "control batch": (crafted(good, codec=0x30), Code.INVALID_RECORD),
+        "control batch": (crafted(good, codec=0x20), Code.INVALID_RECORD),
+        "no transactional id": (crafted(good, codec=0x10), Code.TRANSACTIONAL_ID_AUTHORIZATION_FAILED),
         "unknown codec": (crafted(good, codec=7), Code.UNSUPPORTED_COMPRESSION_TYPE),
     } | {
         f"garbage in codec {it}": (crafted(b"\x05garbage" * 4, codec=it), Code.INVALID_RECORD)

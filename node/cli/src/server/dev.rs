@@ -59,7 +59,7 @@ pub struct Args {
     /// Enable TLS and authentication. An administrator's token is written to the data directory
     #[arg(long)]
     secure: bool,
-    /// IP address for clients, HTTP, AMQP and Kafka, such as 0.0.0.0 in a container. An address beyond loopback
+    /// IP address for clients of every protocol, such as 0.0.0.0 in a container. An address beyond loopback
     /// needs --secure or --insecure. Certificates cover localhost and this address, so with --secure give the
     /// one that clients use
     #[arg(long, value_name = "IP", default_value_t = LOOPBACK, value_parser = ip)]

@@ -94,8 +94,8 @@ impl Service {
         }
     }
 
-    /// The Raft term in which this node leads the context's shard. What a coordinator keeps in memory holds for
-    /// one term.
+    /// The Raft term in which this node leads the context's shard. What a coordinator keeps in memory holds
+    /// for one term.
     ///
     /// # Errors
     /// It does not lead it.

@@ -6,23 +6,22 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
+#[path = "../../../../node/cli/src/clock.rs"]
+#[allow(dead_code, reason = "the command uses the rest")]
+mod clock;
+#[path = "../../../../node/cli/src/server/http.rs"]
+#[allow(dead_code, reason = "the command uses the rest")]
+mod http;
 /// They belong to the command, which is a program and no library.
 #[path = "../../../../node/cli/src/server/settings.rs"]
 #[allow(dead_code, reason = "the command uses the rest")]
 mod settings;
-#[path = "../../../../node/cli/src/server/http.rs"]
-#[allow(dead_code, reason = "the command uses the rest")]
-mod http;
-#[path = "../../../../node/cli/src/clock.rs"]
-#[allow(dead_code, reason = "the command uses the rest")]
-mod clock;
 #[path = "../../../../node/cli/src/units.rs"]
 #[allow(dead_code, reason = "the command uses the rest")]
 mod units;
 
-static FILE: LazyLock<PathBuf> = LazyLock::new(|| {
-    std::env::temp_dir().join(format!("quorate-fuzz-{}.toml", std::process::id()))
-});
+static FILE: LazyLock<PathBuf> =
+    LazyLock::new(|| std::env::temp_dir().join(format!("quorate-fuzz-{}.toml", std::process::id())));
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     std::fs::write(&*FILE, data).expect("a temporary file");

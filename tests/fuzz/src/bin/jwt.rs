@@ -11,7 +11,13 @@ static JWT: LazyLock<Jwt> = LazyLock::new(|| {
     let keys = std::env::temp_dir().join("quorate-fuzz-keys.json");
     let key = r#"{"keys":[{"kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}"#;
     std::fs::write(&keys, key).expect("a temporary file");
-    Jwt::new(Issuer { name: "i".into(), audience: "a".into(), keys: Keys::File(keys), user_claim: "sub".into() }).expect("a key")
+    Jwt::new(Issuer {
+        name: "i".into(),
+        audience: "a".into(),
+        keys: Keys::File(keys),
+        user_claim: "sub".into(),
+    })
+    .expect("a key")
 });
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

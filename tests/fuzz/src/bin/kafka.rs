@@ -13,7 +13,8 @@ fn convert(batch: &[u8]) {
     let Ok(append) = read(batch) else { return };
     let mut rest = &append.messages[..];
     for length in &append.lengths {
-        let (message, mut writer) = (rest.split_off(..*length as usize).expect("lengths fit"), Writer::default());
+        let (message, mut writer) =
+            (rest.split_off(..*length as usize).expect("lengths fit"), Writer::default());
         writer.push(0, 0, message);
         assert_eq!(read(&writer.finish()).expect("a fetched batch is valid").messages, message);
     }

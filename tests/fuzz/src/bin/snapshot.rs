@@ -3,7 +3,7 @@
 #![no_main]
 
 use bytes::Bytes;
-use quorate_machine::command::{Batch, Command, Start, Tick, Op};
+use quorate_machine::command::{Batch, Command, Op, Start, Tick};
 use quorate_machine::{MemoryStore, apply, read};
 
 /// Lengths of one byte, keys and values.

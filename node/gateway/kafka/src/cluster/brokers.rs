@@ -18,7 +18,7 @@ const FRESH_FOR: Duration = Duration::from_millis(25);
 /// A slower node keeps what it said last.
 const ANSWER_WAIT: Duration = Duration::from_millis(250);
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
-/// A node that does not answer stays listed for this long, since some clients forget its connection otherwise.
+/// A node that does not answer stays listed for this long, or some clients forget its connection.
 const LISTED_FOR: Duration = Duration::from_secs(30);
 /// The nodes are also asked without a client, so that the address of one that fails is known.
 const ASK_INTERVAL: Duration = Duration::from_secs(5);

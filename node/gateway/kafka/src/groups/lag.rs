@@ -1,4 +1,4 @@
-//! Compares committed offsets with the ends of their partitions, for the command line, the console and metrics.
+//! Compares committed offsets with the ends of their partitions, for operators.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -89,7 +89,7 @@ impl Source {
     ) -> Result<Option<Acquired>, Fault> {
         let (service, queue) = (caller.service(), self.log.name.clone());
         service.term(&self.context)?;
-        // A receive costs log entries even if it finds nothing. The next heartbeat creates a missing subscription.
+        // Even an empty receive costs log entries. The next heartbeat creates a missing subscription.
         match service.ready(&self.context, &queue, &self.subscription) {
             Ok(0) | Err(QueryError::Refused(_)) => return Ok(None),
             ready => ready.map(drop)?,

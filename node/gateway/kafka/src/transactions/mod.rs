@@ -1,8 +1,8 @@
 //! The coordinator of transactions, on the leader of their namespace's home (guarantee P15).
 //!
 //! Each transactional id has a state in the ledger, which every request reads and conditionally writes. One
-//! write decides a transaction. Whoever finds a decision completes it, so that needs no lock, and a new leader
-//! only has to find the deadlines.
+//! write decides a transaction. Whoever finds a decision completes it, so that needs no lock, and a new
+//! leader only has to find the deadlines.
 
 pub(crate) mod admin;
 mod deadlines;

@@ -266,7 +266,7 @@ pub(crate) async fn end(caller: &Caller, request: EndTxnRequest) -> EndTxnRespon
             (Phase::Ongoing, commits) => {
                 own.state.set_phase(if commits { Phase::PrepareCommit } else { Phase::PrepareAbort });
                 own.save().await?;
-                // The decision is durable. If a partition is down, a later request or the deadline completes it.
+                // It is durable. If a partition is down, a later request or the deadline completes it.
                 drop(own.complete().await);
                 Ok(())
             }

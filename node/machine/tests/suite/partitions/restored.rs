@@ -62,7 +62,7 @@ fn restored_partition_0_regains_newer_subscriptions_settings_and_partitions() {
     let cluster = &mut Cluster::with([partitioned(create, 2)]);
     let backup = cluster.store(0).clone();
     let (name, queue) = ("jobs".into(), retaining(100));
-    cluster.define(UpdateQueue { name, queue, routes: routes.clone(), ..UpdateQueue::default() });
+    cluster.define(UpdateQueue { name, queue, routes, ..UpdateQueue::default() });
     cluster.define(raise("jobs", 4));
     cluster.define(subscribe("audit"));
     HEALTHY.repeat(3).into_iter().for_each(|at| cluster.fill(at));
@@ -185,7 +185,7 @@ impl Expected {
                 DeleteSub { queue: "jobs".into(), name: name.into(), ..DeleteSub::default() }.into()
             }
             Step::Pause(name, paused) => pause(name, paused),
-            Step::Limit(limit) => set_limit("jobs", limit).into(),
+            Step::Limit(limit) => set_limit("jobs", limit),
         };
         if cluster.run(0, op).is_err() || before == (cluster.backlogs(0), cluster.settings(0)) {
             return;
