@@ -42,6 +42,8 @@ fn every_node_exports_the_documented_metrics() {
     assert!(page.ends_with("# EOF\n"), "{page}");
     let documented = fs::read_to_string(root().join("docs/metrics.md")).expect("the page");
     let rows = documented.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
+    // It needs a Kafka group: `tests/kafka/protocol/test_lag.py` checks it.
+    let rows = rows.filter(|name| *name != "quorate_kafka_group_lag");
     assert_eq!(described(&page), rows.map(str::to_owned).collect(), "left: the node's; right: documented");
 
     let found = series(&page);

@@ -65,6 +65,7 @@ impl Grammar {
                     });
                 }
                 ["value", name, ..] => grammar.enums.push(name.to_owned()),
+                ["reserved", ..] => {}
                 _ => panic!("a line of another kind: {line}"),
             }
         }
