@@ -360,7 +360,7 @@ mod tests {
         for bug in Bug::ALL {
             assert_eq!(Bug::from_name(bug.name()), Some(*bug), "{bug:?}");
             let promise = bug.promise().strip_prefix('P').and_then(|number| number.parse::<u32>().ok());
-            assert!(promise.is_some_and(|number| (1..=14).contains(&number)), "{bug:?}");
+            assert!(promise.is_some_and(|number| (1..=15).contains(&number)), "{bug:?}");
         }
         assert_eq!(Bug::from_name("none"), None);
         assert_eq!(Bug::from_name("leader-restore").map(Bug::name), Some("leader-restore"));
