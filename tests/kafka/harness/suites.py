@@ -13,6 +13,7 @@ KAFKA_PYTHON_EXCLUDED = {
     "test_create_describe_delete_acls": "needs ACLs",
     "test_create_partitions": "assigns replicas, and to broker 0",
     "test_kafka_consumer_unsupported_encoding": "expects a fetched batch to be compressed",
+    "test_describe_configs_broker_resource_returns_configs": "expects listeners that can be changed",
     "test_elect_leaders": "Raft elects leaders",
     "test_describe_log_dirs": "partitions have no directories",
     "test_alter_replica_log_dirs": "partitions have no directories",
@@ -41,7 +42,7 @@ def kafka_python(*extra: str) -> int:
 SUITES: dict[str, tuple[Callable[..., int], int]] = {
     "librdkafka": (partial(librdkafka.suite, librdkafka.CLASSIC, "3.9.0", "default"), 69),
     "librdkafka-share": (partial(librdkafka.suite, librdkafka.SHARE, "4.2.0", "spread"), 14),
-    "kafka-python": (kafka_python, 43),
+    "kafka-python": (kafka_python, 42),
 }
 
 if __name__ == "__main__":
