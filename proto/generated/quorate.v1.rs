@@ -3167,6 +3167,10 @@ pub struct Queue {
     /// Number of its partitions; 0 if it is not partitioned.
     #[prost(uint32, tag = "7")]
     pub partitions: u32,
+    /// A Kafka client has created it. Without a "default" subscription, `stat`
+    /// describes the messages that it retains.
+    #[prost(bool, tag = "8")]
+    pub is_topic: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateQueueRequest {

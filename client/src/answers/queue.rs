@@ -32,6 +32,7 @@ pub struct QueueInfo {
     /// Revision of the settings, which increases with every change. Pass it to [`crate::Queues::update`].
     pub revision: u64,
     /// Statistics of the `default` subscription; `None` if it was deleted, and in the result of a create.
+    /// A Kafka topic without that subscription reports the messages that it retains.
     pub stat: Option<QueueStat>,
 }
 
@@ -45,6 +46,8 @@ pub struct QueueDetails {
     pub partitions: u32,
     /// The partitions that did not respond, each with its error.
     pub unavailable: Vec<(u32, Error)>,
+    /// Whether it is a topic that a Kafka client has created.
+    pub is_topic: bool,
 }
 
 /// Result of [`crate::Queues::check`].
@@ -142,8 +145,7 @@ pub struct QueueStat {
 
 impl QueueInfo {
     pub(crate) fn from_wire(wire: v1::Queue, applied_index: u64) -> Self {
-        let v1::Queue { name, default_subscription, created_at_ms, settings, revision, stat, partitions: _ } =
-            wire;
+        let v1::Queue { name, default_subscription, created_at_ms, settings, revision, stat, .. } = wire;
         Self {
             name,
             settings: settings.map_or_else(QueueSettings::default, QueueSettings::from_wire),
@@ -163,8 +165,13 @@ impl QueueInfo {
 
 impl QueueDetails {
     pub(crate) fn from_wire(wire: v1::Queue, applied_index: u64) -> Self {
-        let partitions = wire.partitions.min(PARTITIONS_MAX);
-        Self { queue: QueueInfo::from_wire(wire, applied_index), partitions, unavailable: Vec::new() }
+        let (partitions, is_topic) = (wire.partitions.min(PARTITIONS_MAX), wire.is_topic);
+        Self {
+            queue: QueueInfo::from_wire(wire, applied_index),
+            partitions,
+            unavailable: Vec::new(),
+            is_topic,
+        }
     }
 
     /// Adds the figures of one partition.

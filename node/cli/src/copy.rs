@@ -70,6 +70,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         () = stop.asked() => return Err(Failure::new("interrupted", "run the command again")),
         parts = args.part.each(&client, &args.queue, args.excerpt.ends_at_position()) => parts?,
     };
+    if client.queues().details(&args.queue).await.is_ok_and(|source| source.is_topic) {
+        eprintln!("note: copies of Kafka records get new timestamps, and null values become empty ones");
+    }
     let client = if let [only] = &parts[..] { &only.client } else { &client };
     let mut copying = client.copy(&args.queue, &args.target).progress_key(progress_key);
     if let Some(since) = args.excerpt.since {

@@ -117,7 +117,8 @@ fn text(obstacle: &Obstacle, part: &Part, Watched { queue, sub, .. }: &Watched) 
         Obstacle::Empty => "the queue is empty: this subscription has no unacknowledged messages".into(),
         Obstacle::Looking { positions } => {
             let positions = many(*positions, "position");
-            format!("not scanned yet: {positions}, because the subscription is new or was moved")
+            let why = "the subscription is new or was moved, or a Kafka transaction is open";
+            format!("not scanned yet: {positions}, because {why}")
         }
         Obstacle::Delayed { messages } => format!("not due yet: {}", many(*messages, "message")),
         Obstacle::Alone { position, .. } => {

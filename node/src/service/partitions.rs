@@ -53,7 +53,17 @@ impl Service {
         let found = read::partitions(&self.shard(context)?.state().read(), context.namespace(), &name);
         let (settings, partitions) = (Some((settings, filter, forward)), found.unwrap_or(0));
         Ok((
-            QueueInfo { name, settings, created_at_ms, queue, revision: 1, routes, stat: None, partitions },
+            QueueInfo {
+                name,
+                settings,
+                created_at_ms,
+                queue,
+                revision: 1,
+                routes,
+                stat: None,
+                partitions,
+                is_log: false,
+            },
             created,
         ))
     }

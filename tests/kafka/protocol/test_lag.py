@@ -2,13 +2,14 @@
 
 import json
 import re
+import shutil
 
 import pytest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient
 from conformance.harness.common import until
 
-from harness.broker import unique
+from harness.broker import output, quorate, unique
 
 from .clients import consumer, create, numbers, result, settings, write
 
@@ -66,3 +67,19 @@ def test_the_metric_adds_up_to_the_lag(cluster, offsets):
         )
 
     until("the lag", lambda: lag() == 8)
+
+
+def test_lag_leaves_out_the_offsets_that_a_restore_skips(start, tmp_path):
+    cluster, group, backup = start(size=1), unique(), tmp_path / "backup"
+    [node], topic = cluster.nodes, create(cluster.bootstrap)
+    write(cluster.bootstrap, topic, numbers(5))
+    with consumer(cluster.bootstrap, group) as reader:
+        reader.commit(offsets=[TopicPartition(topic, 0, 3)], asynchronous=False)
+    cluster.cli("cluster", "backup", backup)
+    node.kill()
+    shutil.rmtree(node.data)
+    output(quorate("cluster", "restore", backup, "--name", node.name, "--data-dir", node.data))
+    cluster.heal()
+    write(cluster.bootstrap, topic, numbers(2))
+    found = json.loads(cluster.cli("groups", group, "-o", "json"))
+    assert (found["lag"], found["end"] > 7) == (4, True)

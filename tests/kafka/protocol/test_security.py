@@ -244,6 +244,31 @@ def test_a_transactional_id_needs_a_grant_on_its_key(secured):
         assert records(admin.fetch(topic, committed=True)) == [(0, b"own")]
 
 
+def test_another_user_cannot_take_the_sequence_numbers_of_a_producer(secured):
+    topic = secured.topic()
+    user = secured.user(("publish", topic))
+    with secured.leader_link(topic, secured.admin) as owner, secured.leader_link(topic, user) as other:
+        by = owner.producer()
+        assert other.produce(topic, batch(b"foreign", by=by, sequence=0)) == (Code.NONE, 0)
+        assert other.produce(topic, batch(b"fencing", by=(by[0], by[1] + 1), sequence=0)) == (Code.NONE, 1)
+        for _ in range(2):
+            assert owner.produce(topic, batch(b"own", by=by, sequence=0)) == (Code.NONE, 2)
+        assert records(owner.fetch(topic, 2)) == [(2, b"own")]
+
+
+def test_a_batch_cannot_join_the_transaction_of_another_transactional_id(secured):
+    topic, own = secured.topic(), unique()
+    user = secured.user(("publish", topic), ("publish", f"kafka/transaction/{own}", "--key"))
+    with secured.leader_link(topic, secured.admin) as admin, secured.leader_link(topic, user) as link:
+        victim = Transaction(admin, unique(), topic)
+        victim.begin()
+        data = batch(b"foreign", by=victim.by, sequence=0, transactional=True)
+        assert link.produce(topic, data, transactional_id=own) == (Code.INVALID_TXN_STATE, -1)
+        assert victim.produce(b"own") == (Code.NONE, 0)
+        assert victim.end(True) == Code.NONE
+        assert records(admin.fetch(topic, committed=True)) == [(0, b"own")]
+
+
 def test_the_connection_of_a_deleted_user_stops_working(secured):
     topic = secured.topic()
     user = secured.user(("publish,consume", topic))

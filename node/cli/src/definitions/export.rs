@@ -27,6 +27,9 @@ pub(crate) async fn run(Args { options }: Args) -> Result<(), Failure> {
     let client = options.client()?;
     let mut document = Document::fetch(&client, None).await?;
     drop_dead_rules(&client, &mut document).await;
+    if document.namespaces.values().flat_map(|it| it.queues.values()).any(|queue| queue.kafka_topic) {
+        warn("the settings of Kafka topics are not exported; create the topics before an import");
+    }
     if options.output == Format::Json {
         return print_json(&serde_json::json!(document));
     }

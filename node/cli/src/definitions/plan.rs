@@ -277,7 +277,12 @@ impl Plan {
         shards: u32,
     ) -> Result<(), Failure> {
         check_count(there, wanted)?;
-        let new = Queue::of(wanted.settings())?;
+        wanted.check_kind(there)?;
+        let mut new = Queue::of(wanted.settings())?;
+        // A topic's retention follows its Kafka settings.
+        if let Some(there) = there.filter(|there| there.kafka_topic) {
+            new.retain = Queue::of(there.settings())?.retain;
+        }
         let subscriptions = if let Some(there) = there {
             self.options(path, there, wanted)?;
             let old = Queue::of(there.settings())?;

@@ -11,6 +11,7 @@ use crate::Failure;
 
 section! {
     Queue {
+        kafka_topic: bool,
         partitions: Option<u32>,
         ttl: Option<Span>,
         priorities: bool,
@@ -40,6 +41,7 @@ impl Queue {
     pub(super) fn of(settings: QueueSettings) -> Result<Self, Failure> {
         let retain = settings.retain;
         Ok(Self {
+            kafka_topic: false,
             partitions: None,
             ttl: settings.ttl.map(Span),
             priorities: settings.priorities,
@@ -58,6 +60,17 @@ impl Queue {
             options: None,
             subscriptions: BTreeMap::new(),
         })
+    }
+
+    /// An ordinary queue in place of a topic would lack its settings and refuse its transactions.
+    pub(super) fn check_kind(&self, there: Option<&Self>) -> Result<(), Failure> {
+        if !self.kafka_topic || there.is_some_and(|there| there.kafka_topic) {
+            return Ok(());
+        }
+        Err(Failure::new(
+            "it is a Kafka topic in the file, and the cluster has no such topic",
+            "create the topic with a Kafka client first, or remove it from the file",
+        ))
     }
 
     pub(super) fn settings(&self) -> QueueSettings {

@@ -231,7 +231,9 @@ impl Destroy {
         }
         // If the user may not see the queue, or it is missing, the command itself reports that.
         let subs = client.subscriptions(&self.name).list().await.unwrap_or_default();
-        let length = subs.iter().map(|sub| sub.stat.length).max().unwrap_or(0);
+        // A Kafka topic has messages without a subscription.
+        let own = client.queues().show(&self.name).await.ok().and_then(|queue| queue.stat);
+        let length = subs.iter().map(|sub| sub.stat).chain(own).map(|stat| stat.length).max().unwrap_or(0);
         if length == 0 && pending.is_empty() {
             return Ok(client);
         }

@@ -48,6 +48,8 @@ pub(crate) struct Shared {
     pub(crate) topics: topics::Known,
     pub(crate) groups: groups::Loaded,
     pub(crate) deadlines: transactions::Deadlines,
+    /// The requests whose refusal was logged.
+    pub(crate) unsupported: parking_lot::Mutex<std::collections::BTreeSet<i16>>,
     stop: CancellationToken,
 }
 
@@ -67,6 +69,7 @@ impl Gateway {
             topics: topics::Known::default(),
             groups: groups::Loaded::default(),
             deadlines: transactions::Deadlines::default(),
+            unsupported: Default::default(),
             stop: stop.clone(),
         });
         shared.service.set_gateway(Arc::downgrade(&(Arc::clone(&shared) as Arc<dyn Callable>)));

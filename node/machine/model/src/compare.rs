@@ -325,6 +325,7 @@ fn attached(
 fn queues_of(store: &impl Read, naive: &Naive, namespace: &str) -> Same {
     let (listed, more) = read::queues(store, namespace, "", 0).map_err(failed)?;
     let info = |(path, row): (&String, &Queue)| QueueInfo {
+        is_log: false,
         name: parts(path).1.into(),
         settings: row.subs.get("default").map(|sub| (sub.settings, sub.filter.clone(), sub.forward.clone())),
         created_at_ms: row.created_at_ms,

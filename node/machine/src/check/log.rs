@@ -14,7 +14,7 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Que
     let mut open = Vec::new();
     for (place, value) in scan(store, &key::log_rows(id, LogRow::Appender))? {
         let row: Appender = row::decode(&place, value).map_err(failed)?;
-        let producer = key::last_u64(&place).map_err(failed)?;
+        let producer = key::Fields::of(&place).appender().map_err(failed)?;
         view.expected.insert(key::deadline_appender(row.due_ms, id, producer).to_vec());
         open.extend((row.transaction != 0).then_some(row.transaction));
     }

@@ -139,6 +139,10 @@ pub struct Sequence {
     /// An earlier batch may have failed, so this one must not be the first that the partition sees.
     #[prost(bool, tag = "5")]
     pub follows: bool,
+    /// Who may use the id. The same id with another owner is another producer, so nobody can take the
+    /// sequence numbers of another's batches.
+    #[prost(fixed64, tag = "6")]
+    pub owner: u64,
 }
 
 /// Begins or resolves a producer's transaction in one partition of a log queue. It can be repeated.
@@ -162,6 +166,9 @@ pub struct Mark {
     /// A [`Marker`].
     #[prost(enumeration = "Marker", tag = "6")]
     pub marker: i32,
+    /// See [`Sequence::owner`].
+    #[prost(fixed64, tag = "7")]
+    pub owner: u64,
 }
 
 /// What a [`Mark`] does.

@@ -13,7 +13,7 @@ use crate::lookup;
 use crate::message::KEYED;
 use crate::reply::{Appended, Refusal, Reply};
 use crate::store::{Read, Store, StoreError};
-use crate::tables::key::{Fields, LogRow};
+use crate::tables::key::{AppenderId, Fields, LogRow};
 use crate::tables::row::{self, AppendedBatch, Appender};
 use crate::tables::{Key, QueueId, SubId, key};
 use crate::tx::Tx;
@@ -23,7 +23,8 @@ const SEQUENCE_MASK: u32 = i32::MAX as u32;
 pub(crate) fn append<S: Store>(tx: &mut Tx<'_, S>, command: &Append) -> Done {
     let id = lookup::queue(&tx.rows, &command.namespace, &command.queue)?;
     let Some(sequence) = command.sequence else { return Ok(stored(store(tx, id, command, 0)?)) };
-    let mut row = load(tx, id, sequence.producer)?;
+    let producer = (sequence.producer, sequence.owner);
+    let mut row = load(tx, id, producer)?;
     if row.is_open && sequence.epoch > row.epoch {
         return Ok(Reply::Appended(Appended::NotInTransaction));
     }
@@ -37,7 +38,7 @@ pub(crate) fn append<S: Store>(tx: &mut Tx<'_, S>, command: &Append) -> Done {
     let batch = store(tx, id, command, row.transaction)?;
     row.batches.push(AppendedBatch { sequence: sequence.first, ..batch });
     row.batches.drain(..row.batches.len().saturating_sub(APPENDER_BATCHES));
-    save(tx, id, sequence.producer, row)?;
+    save(tx, id, producer, row)?;
     Ok(stored(batch))
 }
 
@@ -100,7 +101,8 @@ fn store<S: Store>(
 
 pub(crate) fn mark<S: Store>(tx: &mut Tx<'_, S>, command: &Mark) -> Done {
     let id = log_queue::find(tx, &command.namespace, &command.queue)?;
-    let mut row = load(tx, id, command.producer)?;
+    let producer = (command.producer, command.owner);
+    let mut row = load(tx, id, producer)?;
     let (serial, begins) =
         (if command.serial == 0 { row.serial } else { command.serial }, command.marker() == Marker::Begin);
     if serial < row.serial || serial == row.serial && begins {
@@ -111,7 +113,7 @@ pub(crate) fn mark<S: Store>(tx: &mut Tx<'_, S>, command: &Mark) -> Done {
     resolve(tx, id, &mut row, commits)?;
     raise_epoch(&mut row, command.epoch);
     (row.serial, row.is_open) = (serial, begins);
-    save(tx, id, command.producer, row)?;
+    save(tx, id, producer, row)?;
     Ok(Reply::Done)
 }
 
@@ -147,8 +149,8 @@ fn resolve<S: Store>(
     }
 }
 
-fn load<S: Store>(tx: &Tx<'_, S>, id: QueueId, producer: u64) -> Result<Appender, StoreError> {
-    Ok(row::get(&tx.rows, &key::log_row(id, LogRow::Appender, producer))?.unwrap_or_default())
+fn load<S: Store>(tx: &Tx<'_, S>, id: QueueId, producer: AppenderId) -> Result<Appender, StoreError> {
+    Ok(row::get(&tx.rows, &key::log_appender(id, producer))?.unwrap_or_default())
 }
 
 fn raise_epoch(row: &mut Appender, epoch: u32) {
@@ -161,7 +163,7 @@ fn raise_epoch(row: &mut Appender, epoch: u32) {
 fn save<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
-    producer: u64,
+    producer: AppenderId,
     mut row: Appender,
 ) -> Result<(), StoreError> {
     row.used_at_ms = tx.now_ms;
@@ -169,15 +171,15 @@ fn save<S: Store>(
         row.due_ms = tx.now_ms.saturating_add(APPENDER_TTL_MS);
         tx.rows.insert(&key::deadline_appender(row.due_ms, id, producer), Bytes::new())?;
     }
-    tx.put_message(&key::log_row(id, LogRow::Appender, producer), &row)
+    tx.put_message(&key::log_appender(id, producer), &row)
 }
 
 /// Forgets a producer that has been idle for long enough, unless it has an open transaction.
 pub(super) fn expire<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), StoreError> {
     let mut fields = Fields::of(timer);
-    let (producer, id) = (fields.u64()?, fields.queue()?);
+    let (producer, id) = (fields.appender()?, fields.queue()?);
     tx.rows.delete(&Key::read(timer)?)?;
-    let place = key::log_row(id, LogRow::Appender, producer);
+    let place = key::log_appender(id, producer);
     let Some(mut row) = row::get::<Appender>(&tx.rows, &place)? else { return Ok(()) };
     row.due_ms = if row.is_open { tx.now_ms } else { row.used_at_ms }.saturating_add(APPENDER_TTL_MS);
     if row.due_ms <= tx.now_ms || tx.find_queue(id)?.is_none() {

@@ -13,7 +13,7 @@ use crate::reply::{Refusal, Reply};
 use crate::store::{Read, Store, StoreError};
 use crate::subs::lanes;
 use crate::subs::runs::{self, Run, State};
-use crate::subs::{failures, following, trace};
+use crate::subs::{failures, following, sweep, trace};
 use crate::tables::chunk::bytes_of;
 use crate::tables::row::{self, Queue};
 use crate::tables::{EventKind, Key, LaneId, SubId, Table, key};
@@ -37,6 +37,10 @@ pub(crate) fn seek<S: Store>(tx: &mut Tx<'_, S>, command: &Seek) -> Done {
 
 pub(crate) fn purge<S: Store>(tx: &mut Tx<'_, S>, command: &Purge) -> Done {
     let queue = lookup::queue(&tx.rows, &command.namespace, &command.name)?;
+    if tx.queue(queue)?.log.is_some_and(|log| log.undecided != 0) {
+        let problem = "it has an open Kafka transaction, which would lose records; try again when that ends";
+        return Err(Refusal::Invalid { field: "queue", problem: problem.into() }.into());
+    }
     let (mut subs, mut left) = (Vec::new(), PURGE_HELD_MAX);
     for (name, sub) in lookup::subs(&tx.rows, queue)? {
         subs.push((name, sub, held_in(tx, sub, &mut left)?));
@@ -47,6 +51,11 @@ pub(crate) fn purge<S: Store>(tx: &mut Tx<'_, S>, command: &Purge) -> Done {
     trace::note_all(tx, queue, (1, next.saturating_sub(1)), EventKind::Purged, 0)?;
     for (name, sub, held) in subs {
         purge_sub(tx, sub, Name::of("name", &name).map_err(|e| StoreError(e.to_string()))?, held)?;
+    }
+    // Kafka consumers read a log without a subscription.
+    if let Some(log) = &mut tx.queue(queue)?.log {
+        log.start = next;
+        sweep::changed(tx, queue)?;
     }
     sweep_chunks(tx, queue)?;
     Ok(Reply::Done)

@@ -6,6 +6,7 @@ use quorate_simpoint::{Bug, planted};
 use super::error::ReadError;
 use super::numbers::numbers_from;
 use super::rows::queue_row;
+use super::stat::Stat;
 use crate::command::LogSettings;
 use crate::limits::{PAGE_MAX, PEEK_ROWS_MAX};
 use crate::log::{self, Hidden};
@@ -17,6 +18,7 @@ use crate::subs::retain;
 use crate::tables::chunk::{self, Chunk};
 use crate::tables::key::LogRow;
 use crate::tables::row::{self, Appender, Queue};
+use crate::tables::time::now_ms;
 use crate::tables::{Key, QueueId, key};
 
 pub use crate::tables::row::LogBounds;
@@ -38,6 +40,8 @@ pub struct LogInfo {
     pub bounds: LogBounds,
     /// Its id, as in [`Applied::queues`](crate::Applied::queues).
     pub queue: u64,
+    /// The ranges of offsets that were left out after a loss of data.
+    pub skipped: Vec<std::ops::Range<u64>>,
 }
 
 /// What a reader of records wants.
@@ -82,6 +86,8 @@ pub struct Records {
 pub struct AppenderInfo {
     /// Its id.
     pub producer: u64,
+    /// See [`crate::command::Sequence::owner`].
+    pub owner: u64,
     /// Its epoch.
     pub epoch: u32,
     /// Of its last message in that epoch.
@@ -104,6 +110,7 @@ pub fn logs(store: &impl Read, namespace: &str, after: &str) -> Result<(Vec<LogI
 
 fn info(store: &impl Read, id: QueueId, name: &str) -> Result<LogInfo, StoreError> {
     let row = queue_row(store, id)?;
+    let offset = |position: u64| position.saturating_sub(row.base());
     Ok(LogInfo {
         name: name.into(),
         origin: row.origin().unwrap_or(id.queue),
@@ -112,6 +119,7 @@ fn info(store: &impl Read, id: QueueId, name: &str) -> Result<LogInfo, StoreErro
         revision: row.revision,
         bounds: bounds(store, id, &row)?,
         queue: id.queue,
+        skipped: row.skipped.iter().map(|it| offset(it.from)..offset(it.to)).collect(),
     })
 }
 
@@ -122,6 +130,20 @@ fn bounds(store: &impl Read, id: QueueId, row: &Queue) -> Result<LogBounds, Stor
     };
     let bounds = row.log_bounds(first);
     Ok(if planted(Bug::FetchPastStable) { LogBounds { stable: bounds.end, ..bounds } } else { bounds })
+}
+
+/// The size of a log queue from its start on. Compacted and aborted messages still count.
+pub(super) fn size(store: &impl Read, id: QueueId, row: &Queue) -> Result<Stat, StoreError> {
+    let LogBounds { base, start, .. } = row.log_bounds(0);
+    let (last_position, published) = (row.next_position - 1, row.published_from(1));
+    let mut stat = Stat { last_position, published, ..Stat::default() };
+    if let Some(chunk) = chunk::at_or_after(store, id, base + start)? {
+        stat.first_position = chunk.first.max(base + start);
+        stat.length = row.published_from(stat.first_position);
+        stat.bytes = row.bytes_published.saturating_sub(chunk.bytes_up_to(stat.first_position));
+        stat.oldest_age_ms = now_ms(store)?.saturating_sub(chunk.published_at_ms());
+    }
+    Ok(stat)
 }
 
 /// Reads records. An offset outside the log is refused, unless it was issued before a data loss.
@@ -232,29 +254,25 @@ pub fn offset_at(store: &impl Read, namespace: &str, queue: &str, time_ms: u64) 
     Ok(low - base)
 }
 
-/// A partition's producers from an id on, at most [`PAGE_MAX`].
+/// A partition's producers after an id and its owner, at most [`PAGE_MAX`].
 pub fn appenders(
     store: &impl Read,
     namespace: &str,
     queue: &str,
-    from: u64,
+    after: Option<(u64, u64)>,
 ) -> Result<Vec<AppenderInfo>, ReadError> {
     let id = lookup::queue(store, namespace, queue)?;
-    let (base, end) = (queue_row(store, id)?.base(), key::log_rows(id, LogRow::Appender).end());
-    let (mut from, mut found) = (key::log_row(id, LogRow::Appender, from), Vec::new());
+    let (base, all) = (queue_row(store, id)?.base(), key::log_rows(id, LogRow::Appender));
+    let (end, mut found) = (all.end(), Vec::new());
+    let mut from = after.map_or(all, |after| key::log_appender(id, after).next());
     while found.len() < PAGE_MAX as usize
         && let Some((place, value)) = store.first(&from, &end)?
     {
         let Appender { epoch, batches, used_at_ms, transaction, .. } = row::decode(&place, value)?;
         let last_sequence = batches.last().map(|last| (last.sequence + last.count - 1) & i32::MAX as u32);
         let open_from = transaction.checked_sub(base);
-        found.push(AppenderInfo {
-            producer: key::last_u64(&place)?,
-            epoch,
-            last_sequence,
-            used_at_ms,
-            open_from,
-        });
+        let (producer, owner) = key::Fields::of(&place).appender()?;
+        found.push(AppenderInfo { producer, owner, epoch, last_sequence, used_at_ms, open_from });
         from = Key::read(&place)?.next();
     }
     Ok(found)

@@ -28,10 +28,12 @@ pub struct QueueInfo {
     pub revision: u64,
     /// Patterns of the subjects that are routed to it.
     pub routes: Vec<String>,
-    /// Figures of its `default` subscription, unless it was deleted.
+    /// Figures of its `default` subscription, unless it was deleted. A log without one has its own size.
     pub stat: Option<Stat>,
     /// The number of its partitions; 0 if it has none. `stat` then needs a request that names one.
     pub partitions: u32,
+    /// Whether it is a log queue.
+    pub is_log: bool,
 }
 
 /// A subscription, as listed.
@@ -132,14 +134,24 @@ fn info(store: &impl Read, namespace: &str, id: QueueId, name: &str) -> Result<Q
                 Some(stat::count(store, default, &row, &sub)?),
             )
         }
-        Err(Stop::Refused(_)) => (None, None),
+        Err(Stop::Refused(_)) => (None, row.log.map(|_| super::log::size(store, id, &row)).transpose()?),
         Err(Stop::Store(error)) => return Err(error),
     };
-    let partitions = row.partitions();
+    let (partitions, is_log) = (row.partitions(), row.log.is_some());
     let stat = stat.filter(|_| lookup::in_partition((id, partitions), namespace, name).is_ok());
     let Queue { created_at_ms, settings: queue, revision, .. } = row;
     let routes = crate::routes::of(store, id)?;
-    Ok(QueueInfo { name: name.into(), settings, created_at_ms, queue, revision, routes, stat, partitions })
+    Ok(QueueInfo {
+        name: name.into(),
+        settings,
+        created_at_ms,
+        queue,
+        revision,
+        routes,
+        stat,
+        partitions,
+        is_log,
+    })
 }
 
 /// The subscriptions of a queue, in the order of their names' bytes. Refused if there is no such queue.

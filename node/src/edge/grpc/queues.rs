@@ -218,6 +218,7 @@ pub(super) fn queue_out(queue: QueueInfo) -> v1::Queue {
         settings: Some(settings::queue_out(&queue.queue, queue.routes)),
         revision: queue.revision,
         partitions: queue.partitions,
+        is_topic: queue.is_log,
         stat: queue.stat.map(|stat| stat_out(&stat, 0)),
     }
 }

@@ -112,7 +112,7 @@ impl Service {
         self.look(context, |state| read::offset_at(state, context.namespace(), queue, time_ms))
     }
 
-    /// See [`read::appenders`].
+    /// All producers of a partition, unless there are more than `count_max`.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -120,10 +120,20 @@ impl Service {
         &self,
         context: &Context,
         queue: &str,
-        from: u64,
-    ) -> Result<Vec<AppenderInfo>, QueryError> {
+        count_max: usize,
+    ) -> Result<Option<Vec<AppenderInfo>>, QueryError> {
         context.permit(Need::Any(queue))?;
-        self.look(context, |state| read::appenders(state, context.namespace(), queue, from))
+        let mut all = Vec::<AppenderInfo>::new();
+        while all.len() <= count_max {
+            let after = all.last().map(|last| (last.producer, last.owner));
+            let page =
+                self.look(context, |state| read::appenders(state, context.namespace(), queue, after))?;
+            if page.is_empty() {
+                return Ok(Some(all));
+            }
+            all.extend(page);
+        }
+        Ok(None)
     }
 
     /// How many messages of a subscription are ready.

@@ -5,6 +5,7 @@
 //! what clients saw, so a bug shared by the server and its reference model cannot hide a loss.
 
 mod by_key;
+mod kafka;
 mod one_shot;
 
 use std::cell::Cell;
@@ -36,7 +37,8 @@ const DIRECT: [&str; 4] = ["direct-a", "direct-b", "direct-c", "direct-d"];
 const ROUNDS: u64 = 24;
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
-    let ledger = prepare(stage)?;
+    kafka::listen(stage)?;
+    let (ledger, producer) = (prepare(stage)?, kafka::declare(stage)?);
     let owner_leaves = stage.rng.below(ROUNDS / 2);
     stage.ask("delete a target", async |client| match client.queues().delete(FORWARDED).await {
         Err(error) if error.reason() == Some(&Reason::UnknownQueue) => Ok(()),
@@ -45,6 +47,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     let (next, mut confirmed) = (Rc::new(Cell::new(0)), BTreeSet::new());
     for round in 0..ROUNDS {
         confirmed.extend(publish(stage, &next)?);
+        kafka::produce(stage, producer, round)?;
         if round == owner_leaves {
             stage.ask("delete the topology's owner", async |client| {
                 match client.users().delete(GUEST).await {
@@ -57,6 +60,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
             0 | 1 => {
                 let (queue, limit) = (*stage.rng.pick(&TARGETS), stage.rng.between(1, 3 * round + 2));
                 set_limit(stage, queue, limit)?;
+                set_limit(stage, kafka::TARGET, limit)?;
             }
             2 | 3 => {
                 let is_bound = stage.rng.percent(60);
@@ -80,14 +84,16 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     }
     by_key::set_granted(stage, false)?;
     publish(stage, &next)?; // pushes the last confirmed message out of its source
+    kafka::produce(stage, producer, ROUNDS)?;
     ledger.close();
     set_bound(stage, true)?;
-    TARGETS.into_iter().try_for_each(|queue| set_limit(stage, queue, 10_000))?;
+    TARGETS.into_iter().chain([kafka::TARGET]).try_for_each(|queue| set_limit(stage, queue, 10_000))?;
     stage.heal()?;
     // Two of the longest retry intervals: one for the exchange, one for its queues.
     stage.wait(ms(12_000))?;
     TARGETS.into_iter().chain(DIRECT).try_for_each(|queue| check(stage, queue, &confirmed))?;
     by_key::finish(stage, &confirmed)?;
+    kafka::check(stage, ROUNDS)?;
     ledger.check(stage)
 }
 

@@ -1,8 +1,8 @@
-//! Tests Kafka transactions over three shards, an idempotent producer, compaction and a group, while nodes
-//! crash and are cut off. Then it restores a backup that was taken under load.
+//! Tests Kafka transactions over three shards, an idempotent producer, compaction, trimming and a group,
+//! while nodes crash and are cut off. Then it restores a backup that was taken under load.
 
 mod group;
-mod peer;
+pub(super) mod peer;
 mod writer;
 
 use std::cell::{Cell, RefCell};
@@ -11,8 +11,9 @@ use std::rc::Rc;
 
 use futures::future::{join_all, join3};
 use kafka_protocol::ResponseError as Code;
-use kafka_protocol::messages::CreateTopicsRequest;
-use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kafka_protocol::messages::create_topics_request::CreatableTopic;
+use kafka_protocol::messages::{AlterConfigsRequest, CreateTopicsRequest};
 
 use super::harness::{LOAD, NODES, OPERATOR, Outcome, Stage, ms};
 use super::shards::{SLOW, loss, separate, settle};
@@ -43,6 +44,8 @@ struct History {
     transactions: RefCell<Vec<(usize, Fate)>>,
     /// The confirmed records of the idempotent producer.
     plain: Cell<u64>,
+    /// How many of them were deleted.
+    trimmed: Cell<u64>,
     is_closed: Cell<bool>,
     has_ended: Cell<bool>,
     rng: RefCell<Rng>,
@@ -78,12 +81,12 @@ impl History {
     }
 }
 
-fn told(code: Code) -> String {
+pub(super) fn told(code: Code) -> String {
     format!("a Kafka request failed with {code:?}")
 }
 
 /// Runs a Kafka client on the operator's host.
-fn ask<T: 'static, F: Future<Output = Outcome<T>> + 'static>(
+pub(super) fn ask<T: 'static, F: Future<Output = Outcome<T>> + 'static>(
     stage: &mut Stage,
     what: &str,
     work: impl Fn(Peer) -> F + Clone + 'static,
@@ -100,7 +103,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     let first =
         ask(stage, "join the group", async |mut peer| Member::default().join(&mut peer).await.map_err(told))?;
     let history = start_load(stage);
-    for _ in 0..3 {
+    let compacts_from = stage.rng.below(3);
+    for round in 0..3 {
         let (node, goal) = (stage.any_node(), history.with(Fate::Committed).len() + 4);
         match stage.rng.below(3) {
             0 => stage.world.crash(node, Loss::Unsynced),
@@ -112,6 +116,10 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
                 separate(stage, &[node], &others, false);
             }
         }
+        if round == compacts_from {
+            start_compaction(stage)?;
+        }
+        trim(stage, &history)?;
         stage.until("transactions commit", |_| history.with(Fate::Committed).len() >= goal)?;
     }
     settle(stage)?;
@@ -134,17 +142,9 @@ fn set_up(stage: &mut Stage) -> Outcome {
     })?;
     settle(stage)?;
     ask(stage, "create the topics", async |mut peer| {
-        let config = |(name, value): (&'static str, &'static str)| {
-            CreatableTopicConfig::default().with_name(name.into()).with_value(Some(value.into()))
-        };
-        let compacted = [("cleanup.policy", "compact"), ("min.compaction.lag.ms", "0")].map(config);
-        for (name, configs) in [(EVENTS, Vec::new()), (PLAIN.0, Vec::new()), (COMPACTED.0, compacted.into())]
-        {
-            let one = CreatableTopic::default()
-                .with_name(topic(name))
-                .with_num_partitions(3)
-                .with_replication_factor(-1);
-            let request = CreateTopicsRequest::default().with_topics(vec![one.with_configs(configs)]);
+        for name in [EVENTS, PLAIN.0, COMPACTED.0] {
+            let one = CreatableTopic::default().with_name(topic(name)).with_num_partitions(3);
+            let request = CreateTopicsRequest::default().with_topics(vec![one.with_replication_factor(-1)]);
             match peer.call(&request, 5, |it| it.topics[0].error_code).await {
                 Ok(_) | Err(Code::TopicAlreadyExists) => {}
                 Err(code) => return Err(told(code)),
@@ -154,10 +154,31 @@ fn set_up(stage: &mut Stage) -> Outcome {
     })
 }
 
+fn start_compaction(stage: &mut Stage) -> Outcome {
+    ask(stage, "start compaction", async |mut peer| {
+        let config = |(name, value): (&'static str, &'static str)| {
+            AlterableConfig::default().with_name(name.into()).with_value(Some(value.into()))
+        };
+        let configs = [("cleanup.policy", "compact"), ("min.compaction.lag.ms", "0")].map(config);
+        let one =
+            AlterConfigsResource::default().with_resource_type(2).with_resource_name(COMPACTED.0.into());
+        let request = AlterConfigsRequest::default().with_resources(vec![one.with_configs(configs.into())]);
+        peer.call(&request, 2, |it| it.responses[0].error_code).await.map(drop).map_err(told)
+    })
+}
+
+/// Deletes the older half of the idempotent producer's records.
+fn trim(stage: &mut Stage, history: &History) -> Outcome {
+    let offset = history.plain.get() / 2;
+    history.trimmed.set(offset);
+    let trim = move |mut peer: Peer| async move { peer.trim(PLAIN, offset as i64).await.map_err(told) };
+    ask(stage, "delete records", trim).map(drop)
+}
+
 fn start_load(stage: &mut Stage) -> Rc<History> {
-    let (transactions, plain, is_closed, has_ended) = Default::default();
+    let (transactions, plain, trimmed, is_closed, has_ended) = Default::default();
     let history =
-        Rc::new(History { transactions, plain, is_closed, has_ended, rng: stage.rng.fork().into() });
+        Rc::new(History { transactions, plain, trimmed, is_closed, has_ended, rng: stage.rng.fork().into() });
     let (own, host, books) =
         (Rc::clone(&history), Rc::clone(&stage.world.clients[LOAD]), Rc::clone(&stage.books));
     stage.add_load(move |_| {
@@ -211,15 +232,16 @@ fn check_group(stage: &mut Stage, first: Member) -> Outcome {
 /// Each transaction is in all partitions and offsets, or in none. With `is_whole`, nothing confirmed is lost.
 fn check(stage: &mut Stage, history: &Rc<History>, is_whole: bool) -> Outcome {
     stage.wait(ms(500))?;
-    let (logs, plain, offsets) = ask(stage, "read everything", async |mut peer| {
+    let (logs, (start, plain), offsets) = ask(stage, "read everything", async |mut peer| {
         let (mut logs, mut offsets) = (Vec::new(), Vec::new());
         for place in PLACES {
-            logs.push(peer.read_all(place).await.map_err(told)?);
+            logs.push(peer.read_all(place, 0).await.map_err(told)?);
         }
         for nth in 0..WRITERS {
             offsets.push(group::committed(&mut peer, &writer::name(nth)).await.map_err(told)?);
         }
-        Ok((logs, peer.read_all(PLAIN).await.map_err(told)?, offsets))
+        let start = peer.trim(PLAIN, 0).await.map_err(told)?;
+        Ok((logs, (start as u64, peer.read_all(PLAIN, start).await.map_err(told)?), offsets))
     })?;
     logs.iter().try_for_each(|log| history.check_visible(log))?;
     let found = BTreeSet::from_iter(logs[0].iter().copied());
@@ -231,6 +253,7 @@ fn check(stage: &mut Stage, history: &Rc<History>, is_whole: bool) -> Outcome {
     };
     let is_same =
         |log: &Vec<u64>| log.len() == found.len() && log.iter().all(|number| found.contains(number));
+    let end = start + plain.len() as u64;
     let demands = [
         (logs[..3].iter().all(is_same), "the partitions have different transactions"),
         ((0..WRITERS).map(last_of).eq(offsets.iter().copied()), "the offsets do not match the records"),
@@ -239,9 +262,10 @@ fn check(stage: &mut Stage, history: &Rc<History>, is_whole: bool) -> Outcome {
             "compaction has lost the latest value",
         ),
         (logs[3].len() < found.len(), "nothing was compacted"),
-        (plain.iter().copied().eq(0..plain.len() as u64), "the idempotent producer has a gap or a duplicate"),
+        (start == history.trimmed.get(), "the log does not start where it was trimmed"),
+        (plain.iter().copied().eq(start..end), "the idempotent producer has a gap or a duplicate"),
         (!is_whole || found.is_superset(&history.with(Fate::Committed)), "a committed transaction is lost"),
-        (!is_whole || plain.len() as u64 == history.plain.get(), "a confirmed record is lost"),
+        (!is_whole || end == history.plain.get(), "a confirmed record is lost"),
     ];
     demands
         .iter()

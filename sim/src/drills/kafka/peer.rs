@@ -5,10 +5,12 @@ use std::rc::Rc;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use kafka_protocol::ResponseError as Code;
+use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
-    FetchRequest, ProduceRequest, RequestHeader, ResponseHeader, TopicName, TransactionalId,
+    DeleteRecordsRequest, FetchRequest, InitProducerIdRequest, ProduceRequest, RequestHeader, ResponseHeader,
+    SaslAuthenticateRequest, SaslHandshakeRequest, TopicName, TransactionalId,
 };
 use kafka_protocol::protocol::{Decodable, Encodable as _, HeaderVersion as _, Request};
 use kafka_protocol::records::{
@@ -21,35 +23,39 @@ use tokio::time::{sleep, timeout};
 use crate::drills::harness::{NODES, ms};
 use crate::world::{ClientHost, KAFKA_PORT};
 
-/// A topic and a partition.
-pub(super) type Place = (&'static str, i32);
+const TRANSACTION_TIMEOUT_MS: i32 = 8000;
 
-pub(super) struct Peer {
+/// A topic and a partition.
+pub(in crate::drills) type Place = (&'static str, i32);
+
+pub(in crate::drills) struct Peer {
     host: Rc<ClientHost>,
     open: BTreeMap<usize, BoxedIo>,
     node: usize,
     pub transactional_id: Option<TransactionalId>,
+    /// Authenticates each connection.
+    pub token: Option<String>,
 }
 
 /// A producer's id and epoch.
 #[derive(Clone, Copy)]
-pub(super) struct Producer {
+pub(in crate::drills) struct Producer {
     pub id: i64,
     pub epoch: i16,
     pub is_transactional: bool,
 }
 
-pub(super) fn topic(name: &'static str) -> TopicName {
+pub(in crate::drills) fn topic(name: &'static str) -> TopicName {
     TopicName(name.into())
 }
 
 impl Peer {
-    pub(super) fn new(host: &Rc<ClientHost>) -> Self {
-        Self { host: Rc::clone(host), open: BTreeMap::new(), node: 0, transactional_id: None }
+    pub(in crate::drills) fn new(host: &Rc<ClientHost>) -> Self {
+        Self { host: Rc::clone(host), open: BTreeMap::new(), node: 0, transactional_id: None, token: None }
     }
 
     /// Repeats a request until its answer has no error that clients retry.
-    pub(super) async fn call<R: Request>(
+    pub(in crate::drills) async fn call<R: Request>(
         &mut self,
         request: &R,
         version: i16,
@@ -71,12 +77,23 @@ impl Peer {
     }
 
     async fn once<R: Request>(&mut self, request: &R, version: i16) -> Option<R::Response> {
-        let io = match self.open.remove(&self.node) {
-            Some(io) => io,
-            None => self.host.dial_port(self.node, KAFKA_PORT).await.ok()?,
-        };
-        let (io, mut body, mut frame) =
-            (self.open.entry(self.node).or_insert(io), BytesMut::new(), Vec::new());
+        if !self.open.contains_key(&self.node) {
+            self.connect().await?;
+        }
+        self.exchange(request, version).await
+    }
+
+    async fn connect(&mut self) -> Option<()> {
+        let io = self.host.dial_port(self.node, KAFKA_PORT).await.ok()?;
+        self.open.insert(self.node, io);
+        let Some(token) = self.token.clone() else { return Some(()) };
+        self.exchange(&SaslHandshakeRequest::default().with_mechanism("PLAIN".into()), 1).await?;
+        let login = SaslAuthenticateRequest::default().with_auth_bytes(format!("\0\0{token}").into());
+        (self.exchange(&login, 1).await?.error_code == 0).then_some(())
+    }
+
+    async fn exchange<R: Request>(&mut self, request: &R, version: i16) -> Option<R::Response> {
+        let (io, mut body, mut frame) = (self.open.get_mut(&self.node)?, BytesMut::new(), Vec::new());
         let header = RequestHeader::default().with_request_api_key(R::KEY).with_request_api_version(version);
         header.encode(&mut body, R::header_version(version)).expect("a valid header");
         request.encode(&mut body, version).expect("a valid request");
@@ -89,8 +106,26 @@ impl Peer {
         Some(R::Response::decode(&mut frame, version).expect("a valid response"))
     }
 
+    pub(in crate::drills) async fn init(&mut self, id: Option<TransactionalId>) -> Result<Producer, Code> {
+        let is_transactional = id.is_some();
+        self.transactional_id.clone_from(&id);
+        let request = InitProducerIdRequest::default().with_transactional_id(id);
+        let request = request.with_transaction_timeout_ms(TRANSACTION_TIMEOUT_MS);
+        let answer = self.call(&request, 4, |it| it.error_code).await?;
+        Ok(Producer { id: answer.producer_id.0, epoch: answer.producer_epoch, is_transactional })
+    }
+
+    /// Deletes the records below an offset. Returns the first offset.
+    pub(super) async fn trim(&mut self, (name, index): Place, offset: i64) -> Result<i64, Code> {
+        let one = DeleteRecordsPartition::default().with_partition_index(index).with_offset(offset);
+        let one = DeleteRecordsTopic::default().with_name(topic(name)).with_partitions(vec![one]);
+        let request = DeleteRecordsRequest::default().with_topics(vec![one]);
+        let answer = self.call(&request, 2, |it| it.topics[0].partitions[0].error_code).await?;
+        Ok(answer.topics[0].partitions[0].low_watermark)
+    }
+
     /// Writes a number under the key `k`.
-    pub(super) async fn produce(
+    pub(in crate::drills) async fn produce(
         &mut self,
         (name, index): Place,
         by: Producer,
@@ -125,7 +160,7 @@ impl Peer {
     }
 
     /// Reads committed numbers from an offset, and advances that. Returns whether the log has nothing more.
-    pub(super) async fn fetch(
+    pub(in crate::drills) async fn fetch(
         &mut self,
         (name, index): Place,
         offset: &mut i64,
@@ -153,9 +188,13 @@ impl Peer {
         Ok(*offset >= data.high_watermark)
     }
 
-    /// All committed numbers, once no transaction is open.
-    pub(super) async fn read_all(&mut self, place: Place) -> Result<Vec<u64>, Code> {
-        let (mut offset, mut numbers) = (0, Vec::new());
+    /// All committed numbers from an offset on, once no transaction is open.
+    pub(in crate::drills) async fn read_all(
+        &mut self,
+        place: Place,
+        mut offset: i64,
+    ) -> Result<Vec<u64>, Code> {
+        let mut numbers = Vec::new();
         while !self.fetch(place, &mut offset, &mut numbers).await? {}
         Ok(numbers)
     }

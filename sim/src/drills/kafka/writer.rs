@@ -6,8 +6,7 @@ use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use kafka_protocol::messages::{
-    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest, TransactionalId,
-    TxnOffsetCommitRequest,
+    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, TransactionalId, TxnOffsetCommitRequest,
 };
 use tokio::time::sleep;
 
@@ -16,24 +15,13 @@ use super::peer::{Peer, Producer, topic};
 use super::{EVENTS, Fate, History, PLACES, PLAIN};
 use crate::drills::harness::ms;
 
-const TIMEOUT_MS: i32 = 8000;
-
 pub(super) fn name(writer: usize) -> String {
     format!("writer{writer}")
 }
 
-async fn init(peer: &mut Peer, id: Option<TransactionalId>) -> Result<Producer, Code> {
-    let is_transactional = id.is_some();
-    peer.transactional_id.clone_from(&id);
-    let request =
-        InitProducerIdRequest::default().with_transactional_id(id).with_transaction_timeout_ms(TIMEOUT_MS);
-    let answer = peer.call(&request, 4, |it| it.error_code).await?;
-    Ok(Producer { id: answer.producer_id.0, epoch: answer.producer_epoch, is_transactional })
-}
-
 /// Writes 0, 1, 2 and so on while the history is open.
 pub(super) async fn write_plainly(peer: &mut Peer, history: &History) -> Result<(), Code> {
-    let producer = init(peer, None).await?;
+    let producer = peer.init(None).await?;
     while !history.is_closed.get() {
         let next = history.plain.get();
         peer.produce(PLAIN, producer, next as i32, next).await?;
@@ -58,7 +46,7 @@ impl Writer<'_> {
     pub(super) async fn run(mut self, mut choose: impl FnMut() -> Option<bool>) -> Result<(), Code> {
         loop {
             let id = Some(self.id());
-            let producer = init(&mut self.peer, id).await?;
+            let producer = self.peer.init(id).await?;
             for sequence in 0.. {
                 let Some(commits) = choose() else { return Ok(()) };
                 match self.transact(producer, sequence, commits).await {

@@ -35,11 +35,11 @@ const USED: &[(&str, &[&str])] = &[
     ("Op::Relay", &[]),
     ("Op::TrimRelayed", &[]),
     ("rpc ListOffsets", &[]), // in `tests/kafka/`
-    ("Op::CreateLog", &[]),   // in `drills/kafka/`
-    ("Op::UpdateLog", &[]),   // in `tests/kafka/`
-    ("Op::Append", &[]),      // in `drills/kafka/`, like the next
+    ("Op::CreateLog", &[]),   // in `drills/kafka/`, like the next four
+    ("Op::UpdateLog", &[]),
+    ("Op::Append", &[]),
     ("Op::Mark", &[]),
-    ("Op::TrimLog", &[]), // in `tests/kafka/`
+    ("Op::TrimLog", &[]),
     ("rpc RemoveMember", &["remove_member"]),
     ("rpc TransferLeader", &["transfer_leader"]),
     ("rpc Drain", &["drain"]),

@@ -62,6 +62,9 @@ pub(super) struct Names {
     pub(super) names: Vec<String>,
     #[prost(bool, tag = "2")]
     pub(super) is_all: bool,
+    /// A follower may answer.
+    #[prost(bool, tag = "3")]
+    pub(super) may_be_stale: bool,
 }
 
 #[derive(Clone, prost::Message)]
@@ -176,7 +179,7 @@ pub(super) struct Ends {
 }
 
 #[derive(Clone, prost::Message)]
-pub(super) struct End {
+pub(crate) struct End {
     #[prost(string, tag = "1")]
     pub(super) topic: String,
     #[prost(uint32, tag = "2")]
@@ -184,5 +187,17 @@ pub(super) struct End {
     #[prost(uint64, tag = "3")]
     pub(super) start: u64,
     #[prost(uint64, tag = "4")]
-    pub(super) end: u64,
+    pub(crate) end: u64,
+    /// The start and the end of each range of offsets that a restore has left out.
+    #[prost(uint64, repeated, tag = "5")]
+    pub(super) skipped: Vec<u64>,
+}
+
+impl End {
+    /// The offsets in use from one on. What retention has deleted is no longer waiting.
+    pub(crate) fn lag(&self, offset: u64) -> u64 {
+        let from = offset.max(self.start);
+        let skipped = self.skipped.chunks_exact(2).map(|it| it[1].saturating_sub(it[0].max(from))).sum();
+        self.end.saturating_sub(from).saturating_sub(skipped)
+    }
 }

@@ -30,8 +30,9 @@ use calls::{Answer, Call, End, Ends, Kind, Marks, Names, Topics, Widen};
 /// How long a call looks for a leader.
 const LEADER_WAIT: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Duration = Duration::from_millis(20);
-/// Metadata is answered from memory if the home takes longer.
+/// Metadata may be stale if the home's leader takes longer.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
+const STALE_LIST_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Gateway for Shared {
     fn answer(self: Arc<Self>, call: Bytes) -> BoxFuture<'static, Bytes> {
@@ -68,17 +69,22 @@ fn carry_out(gateway: Arc<Shared>, call: Call) -> BoxFuture<'static, Result<Byte
                     .ok_or(Code::InvalidRequest)?
                     .frame);
             }
-            Kind::List(Names { names, is_all }) => {
-                let all = topics::list(service, namespace, (!is_all).then_some(names)).await?;
+            Kind::List(Names { names, is_all, may_be_stale }) => {
+                let context = service.admit_node(namespace)?;
+                if !may_be_stale {
+                    service.catch_up(&context).await?;
+                }
+                let all = topics::list(service, &context, (!is_all).then_some(names))?;
                 return Ok(Topics { all }.encode_to_vec().into());
             }
             Kind::Ends(Ends { all }) => {
                 let context = service.admit_node(namespace)?;
                 service.catch_up(&context).await?;
                 let find = |one: End| {
-                    let bounds =
-                        service.log(&service.in_partition(&context, one.partition)?, &one.topic).ok()?.bounds;
-                    Some(End { start: bounds.start, end: bounds.end, ..one })
+                    let log =
+                        service.log(&service.in_partition(&context, one.partition)?, &one.topic).ok()?;
+                    let skipped = log.skipped.iter().flat_map(|it| [it.start, it.end]).collect();
+                    Some(End { start: log.bounds.start, end: log.bounds.end, skipped, ..one })
                 };
                 return Ok(Ends { all: all.into_iter().filter_map(find).collect() }.encode_to_vec().into());
             }
@@ -148,12 +154,36 @@ pub(crate) async fn widen(caller: &Caller, partitions: u32, shards: u32) -> Resu
     ask(caller, FIRST, Kind::Widen(Widen { partitions, shards })).await.map(drop)
 }
 
-/// The topics of the caller's namespace that have these names, or all. The caller may not see each of them.
-pub(crate) async fn list(caller: &Caller, names: Option<Vec<String>>) -> Result<Vec<Topic>, Fault> {
-    let names = Names { is_all: names.is_none(), names: names.unwrap_or_default() };
-    let call = Call::of_node(&caller.login.namespace, Kind::List(names));
-    let answer = ask_leader(&caller.gateway, caller.home_shard(), call, LIST_TIMEOUT).await?;
-    Ok(Topics::decode(answer).map_err(|_| Code::InvalidRequest)?.all)
+/// The topics of the caller's namespace that have these names, or all, and whether that is current. The
+/// caller may not see each of them.
+///
+/// Without a leader, any replica of the home answers. A consumer would take a missing topic for a change of
+/// its subscription, and make its group rebalance.
+pub(crate) async fn list(caller: &Caller, names: Option<Vec<String>>) -> Result<(Vec<Topic>, bool), Fault> {
+    let (gateway, service, home) = (&caller.gateway, caller.service(), caller.home_shard());
+    let call = |may_be_stale| {
+        let names = Names { is_all: names.is_none(), names: names.clone().unwrap_or_default(), may_be_stale };
+        Call::of_node(&caller.login.namespace, Kind::List(names))
+    };
+    let topics = |answer| Topics::decode(answer).map(|it| it.all).map_err(|_| Code::InvalidRequest);
+    let fault = match ask_leader(gateway, home, call(false), LIST_TIMEOUT).await {
+        Ok(answer) => return Ok((topics(answer)?, true)),
+        Err(fault) if fault.code == Code::UnknownTopicOrPartition => return Ok((Vec::new(), true)),
+        Err(fault) => fault,
+    };
+    if let Ok(answer) = carry_out(Arc::clone(gateway), call(true)).await {
+        return Ok((topics(answer)?, false));
+    }
+    let (replicas, call) = (service.replica_nodes(home), Bytes::from(call(true).encode_to_vec()));
+    for node in service.gateway_nodes().into_iter().filter(|node| replicas.contains(&node.id)) {
+        let answer = service.call_gateway(&node.peer_addr, call.clone(), STALE_LIST_TIMEOUT).await;
+        if let Some(Ok(answer)) =
+            answer.ok().and_then(|it| Answer::decode(it).ok()).map(Result::<_, Fault>::from)
+        {
+            return Ok((topics(answer)?, false));
+        }
+    }
+    Err(fault)
 }
 
 /// Delivers transaction markers to their partitions.
@@ -178,7 +208,7 @@ pub(crate) async fn ends(
     gateway: &Arc<Shared>,
     namespace: &str,
     partitions: BTreeSet<(String, u32)>,
-) -> BTreeMap<(String, u32), (u64, u64)> {
+) -> BTreeMap<(String, u32), End> {
     let mut by_shard = BTreeMap::<u32, Vec<End>>::new();
     for (topic, partition) in partitions {
         let shard = gateway.service.shard_for(&Target::Namespace(bind(namespace, partition)));
@@ -195,5 +225,5 @@ pub(crate) async fn ends(
     let answers = futures::future::join_all(Vec::from_iter(by_shard.into_iter().map(send))).await;
     let all =
         answers.into_iter().filter_map(|answer| Ends::decode(answer.ok()?).ok()).flat_map(|ends| ends.all);
-    all.map(|it| ((it.topic, it.partition), (it.start, it.end))).collect()
+    all.map(|it| ((it.topic.clone(), it.partition), it)).collect()
 }

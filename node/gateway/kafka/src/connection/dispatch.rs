@@ -138,7 +138,10 @@ impl Head {
         let number = |at: usize| Some(i16::from_be_bytes(*frame.get(at..)?.first_chunk()?));
         let (key, version) = (ApiKey::try_from(number(0)?).ok()?, number(2)?);
         if find(key, version).is_none() && key != ApiKey::ApiVersions {
-            tracing::debug!("closing a Kafka connection: version {version} of {key:?} is not supported");
+            // Once for each kind of request, because such a client tries again at once.
+            if caller.gateway.unsupported.lock().insert(key as i16) {
+                tracing::warn!("closing a Kafka connection: version {version} of {key:?} is not supported");
+            }
             return None;
         }
         let header = RequestHeader::decode(&mut frame, key.request_header_version(version)).ok()?;

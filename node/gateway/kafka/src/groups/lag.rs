@@ -43,9 +43,8 @@ pub(crate) async fn offsets(
     let ends = cluster::ends(&gateway, context.namespace(), partitions).await;
     let compared = |Offset { group, topic, partition, offset, .. }| {
         let bounds = ends.get(&(topic.clone(), partition as u32));
-        // What retention has deleted is no longer waiting.
-        let lag = bounds.map(|(start, end)| end.saturating_sub(offset.max(0).cast_unsigned().max(*start)));
-        GroupOffset { group, topic, partition: partition as u32, offset, end: bounds.map(|it| it.1), lag }
+        let lag = bounds.map(|it| it.lag(offset.max(0).cast_unsigned()));
+        GroupOffset { group, topic, partition: partition as u32, offset, end: bounds.map(|it| it.end), lag }
     };
     let mut all = Vec::from_iter(all.into_iter().map(compared));
     all.sort();

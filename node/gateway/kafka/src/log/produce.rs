@@ -180,7 +180,10 @@ impl Start<'_> {
             ));
         }
         batch.append.queue = topic.into();
-        batch.append.sequence.iter_mut().for_each(|sequence| sequence.follows = follows);
+        if let Some(sequence) = &mut batch.append.sequence {
+            let id = sequence.is_transactional.then_some(self.transactional_id);
+            (sequence.follows, sequence.owner) = (follows, transactions::owner(&context, id));
+        }
         let (start, of_record) = (log.bounds.start.cast_signed(), |fault: Fault| match fault.code {
             Code::InvalidRequest => Fault { code: Code::InvalidRecord, ..fault },
             _ => fault,

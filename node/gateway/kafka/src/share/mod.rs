@@ -187,11 +187,12 @@ impl Session {
                     break;
                 }
                 let leases = self.leases.entry(*key).or_default();
+                let room = (bytes, !found.values().any(Result::is_ok));
                 let acquired = async {
                     source
                         .as_ref()
                         .map_err(Clone::clone)?
-                        .acquire(caller, (&self.member, count, bytes), leases)
+                        .acquire(caller, (&self.member, count), room, leases)
                         .await
                 };
                 if let Some(acquired) = acquired.await.transpose() {

@@ -80,11 +80,12 @@ impl Source {
         found
     }
 
-    /// Leases up to `count` records, if any are ready.
+    /// Leases up to `count` records and `bytes`, if any are ready. With `needs_one`, the first may be larger.
     pub(super) async fn acquire(
         &self,
         caller: &Caller,
-        (member, count, bytes): (&str, u32, usize),
+        (member, count): (&str, u32),
+        (bytes, needs_one): (usize, bool),
         leases: &mut Leases,
     ) -> Result<Option<Acquired>, Fault> {
         let (service, queue) = (caller.service(), self.log.name.clone());
@@ -95,17 +96,24 @@ impl Source {
             ready => ready.map(drop)?,
         }
         let (base, has_append_times) = (self.log.bounds.base, Configs::of(&self.log).has_append_times());
-        let leased = Arc::new(Mutex::new(Vec::new()));
+        let leased = Arc::new(Mutex::new((Vec::new(), 0)));
         let noted = Arc::clone(&leased);
         let encode = move |received: &Received| {
             let mut all = Vec::from_iter(&received.deliveries);
             all.sort_unstable_by_key(|it| it.position);
-            let mut writer = Writer::new(all.iter().map(|it| it.message.len()).sum(), has_append_times);
-            all.iter().for_each(|it| writer.push(it.position - base, it.published_at_ms, &it.message));
-            *noted.lock() = all
+            let (mut size, mut fitting) = (0, 0);
+            for one in &all {
+                if size + one.message.len() > bytes && !(needs_one && fitting == 0) {
+                    break;
+                }
+                (size, fitting) = (size + one.message.len(), fitting + 1);
+            }
+            let mut writer = Writer::new(size, has_append_times);
+            all[..fitting]
                 .iter()
-                .map(|it| ((it.position - base).cast_signed(), it.token, it.attempt, it.lease_left_ms))
-                .collect();
+                .for_each(|it| writer.push(it.position - base, it.published_at_ms, &it.message));
+            let each = all.iter().map(|it| (it.position, it.token, it.attempt, it.lease_left_ms));
+            *noted.lock() = (Vec::from_iter(each), fitting);
             Ok::<_, CommandError>(writer.finish())
         };
         let name = member.chars().filter(char::is_ascii_graphic).take(64).collect();
@@ -120,7 +128,10 @@ impl Source {
         let (records, permit) = service.receive(&self.context, wanted, Box::new(encode)).await?;
         caller.permits.lock().extend(permit);
         let mut acquired = Acquired { records, ..Acquired::default() };
-        for (offset, token, attempt, left_ms) in std::mem::take(&mut *leased.lock()) {
+        let (mut leased, fitting) = std::mem::take(&mut *leased.lock());
+        self.release(service, leased.split_off(fitting).into_iter().map(|it| (it.0, it.1))).await;
+        for (position, token, attempt, left_ms) in leased {
+            let offset = (position - base).cast_signed();
             leases.insert(offset, (token, Instant::now() + Duration::from_millis(left_ms)));
             (acquired.count, acquired.lease_ms) = (acquired.count + 1, acquired.lease_ms.max(left_ms));
             let delivery_count = attempt.min(i16::MAX as u32) as i16;
@@ -136,6 +147,25 @@ impl Source {
             }
         }
         Ok((acquired.count > 0).then_some(acquired))
+    }
+
+    /// Returns leases, by position and token, without counting an attempt. A receive stops only after the
+    /// message that crosses its byte limit, and a client refuses a response that is too large.
+    async fn release(&self, service: &Service, leases: impl Iterator<Item = (u64, u64)>) {
+        let range = |(first_position, first_token)| Range {
+            first_position,
+            count: 1,
+            first_token,
+            outcome: Outcome::Release,
+            delay_ms: 0,
+            reason: String::new(),
+            report: None,
+        };
+        for some in Vec::from_iter(leases.map(range)).chunks(SETTLE_RANGES_MAX) {
+            // If this fails, the leases expire.
+            let source = (self.log.name.as_str(), self.subscription.as_str());
+            drop(service.settle_leases(&self.context, source, some.to_vec()).await);
+        }
     }
 
     /// Settles what is still held, and fails if anything was not.

@@ -8,10 +8,9 @@ pub(crate) mod settings;
 
 use std::collections::BTreeMap;
 
-use kafka_protocol::ResponseError as Code;
 use parking_lot::Mutex;
 use quorate_machine::read::LogInfo;
-use quorate_node::service::Service;
+use quorate_node::service::{Context, Service};
 use quorate_terms::limits::QUEUE_NAME_BYTES_MAX;
 use twox_hash::XxHash3_64;
 use uuid::Uuid;
@@ -50,16 +49,14 @@ impl Topic {
 }
 
 /// On the home: the topics that have these names, or all.
-pub(crate) async fn list(
+pub(crate) fn list(
     service: &Service,
-    namespace: String,
+    context: &Context,
     names: Option<Vec<String>>,
 ) -> Result<Vec<Topic>, Fault> {
-    let context = service.admit_node(namespace)?;
-    service.catch_up(&context).await?;
     let logs = match names {
-        Some(names) => names.iter().filter_map(|name| service.log(&context, name).ok()).collect(),
-        None => service.logs(&context)?,
+        Some(names) => names.iter().filter_map(|name| service.log(context, name).ok()).collect(),
+        None => service.logs(context)?,
     };
     Ok(logs.iter().filter(|log| is_name(&log.name)).map(Topic::of).collect())
 }
@@ -67,8 +64,6 @@ pub(crate) async fn list(
 /// On any node: the same, and whether that is current. The caller may not see each of them.
 pub(crate) async fn find(caller: &Caller, names: Option<Vec<String>>) -> (Vec<Topic>, bool) {
     let (listed, namespace) = (cluster::list(caller, names.clone()).await, &caller.login.namespace);
-    let listed =
-        listed.or_else(|it| if it.code == Code::UnknownTopicOrPartition { Ok(Vec::new()) } else { Err(it) });
     let mut known = caller.gateway.topics.0.lock();
     let keys = match &names {
         Some(names) => Vec::from_iter(names.iter().map(|name| (namespace.clone(), hash(name)))),
@@ -77,9 +72,13 @@ pub(crate) async fn find(caller: &Caller, names: Option<Vec<String>>) -> (Vec<To
             .map(|(key, _)| key.clone())
             .collect(),
     };
-    let Ok(topics) = listed else {
-        return (keys.iter().filter_map(|key| known.get(key).cloned()).collect(), false);
-    };
+    let (topics, is_current) = listed.unwrap_or_default();
+    if !is_current {
+        // A follower may lack a new topic that this node has heard of.
+        let remembered = keys.iter().filter_map(|key| known.get(key).cloned());
+        let all = BTreeMap::from_iter(topics.into_iter().chain(remembered).map(|it| (it.name.clone(), it)));
+        return (all.into_values().collect(), false);
+    }
     keys.iter().for_each(|key| drop(known.remove(key)));
     if known.len() > KNOWN_MAX {
         known.clear();

@@ -15,6 +15,7 @@ use kafka_protocol::messages::{
 };
 use quorate_machine::command::{Mark, Marker, Permission};
 use quorate_machine::read::AppenderInfo;
+use quorate_node::service::Context;
 
 use super::requests::permit;
 use super::{KIND, Partition, Phase, State, Transaction};
@@ -99,6 +100,15 @@ pub(crate) async fn list(caller: &Caller, request: ListTransactionsRequest) -> L
     build!(ListTransactionsResponse { error_code: find.await.map_err(loading).code(), transaction_states })
 }
 
+fn producers(
+    caller: &Caller,
+    (context, topic): (&Context, &str),
+    count_max: usize,
+) -> Result<Vec<AppenderInfo>, Fault> {
+    let all = caller.service().appenders(context, topic, count_max)?;
+    all.ok_or_else(|| Fault::new(Code::InvalidRequest, "too many producers; ask for fewer partitions"))
+}
+
 pub(crate) async fn describe_producers(
     caller: &Caller,
     request: DescribeProducersRequest,
@@ -117,21 +127,9 @@ pub(crate) async fn describe_producers(
         let mut partitions = Vec::new();
         for partition_index in topic.partition_indexes {
             let found = led.find(&topic.name, partition_index).await.and_then(|(context, _)| {
-                let mut all = Vec::<AppenderInfo>::new();
-                loop {
-                    let page = caller.service().appenders(
-                        &context,
-                        &topic.name,
-                        all.last().map_or(0, |it| it.producer + 1),
-                    )?;
-                    left = left.checked_sub(page.len()).ok_or_else(|| {
-                        Fault::new(Code::InvalidRequest, "too many producers; ask for fewer partitions")
-                    })?;
-                    if page.is_empty() {
-                        return Ok(all);
-                    }
-                    all.extend(page);
-                }
+                let all = producers(caller, (&context, &topic.name), left)?;
+                left -= all.len();
+                Ok(all)
             });
             let (error_code, error_message) = (found.code(), found.message());
             let active_producers = found.unwrap_or_default().into_iter().map(listed).collect();
@@ -159,14 +157,21 @@ pub(crate) async fn abort(caller: &Caller, request: WriteTxnMarkersRequest) -> W
                     let (context, _) = led.find(&topic.name, partition_index).await?;
                     let producer =
                         u64::try_from(marker.producer_id.0).ok().filter(|_| !marker.transaction_result);
-                    let mark = Mark {
+                    let producer = producer.ok_or(Code::InvalidRequest)?;
+                    crate::caller::permit(&context, Permission::Manage, &topic.name)?;
+                    let mut open = producers(caller, (&context, &topic.name), PRODUCERS_MAX)?;
+                    open.retain(|it| it.producer == producer && it.open_from.is_some());
+                    let mark = |it: AppenderInfo| Mark {
                         namespace: context.namespace().into(),
                         queue: topic.name.to_string(),
-                        producer: producer.ok_or(Code::InvalidRequest)?,
+                        producer,
+                        owner: it.owner,
                         marker: Marker::Abort.into(),
                         ..Mark::default()
                     };
-                    Ok::<_, Fault>(caller.service().mark(&context, vec![mark]).await?)
+                    Ok::<_, Fault>(
+                        caller.service().mark(&context, open.into_iter().map(mark).collect()).await?,
+                    )
                 };
                 partitions.push(build!(WritableTxnMarkerPartitionResult {
                     partition_index,

@@ -14,6 +14,7 @@ use kafka_protocol::ResponseError as Code;
 use prost::Message as _;
 use quorate_machine::command::{Mark, Marker};
 use quorate_node::service::Context;
+use quorate_node::service::access::Principal;
 use quorate_node::service::logs::LedgerWrite;
 use quorate_terms::partitions::bind;
 
@@ -26,6 +27,19 @@ pub(crate) use deadlines::{Deadlines, keep_deadlines};
 
 /// The kind of state in the ledger.
 const KIND: &str = "transaction";
+
+/// See [`quorate_machine::command::Sequence::owner`]. A transactional id owns its producer, so that any user
+/// with a grant on the id can take over. Any other producer belongs to its user.
+pub(crate) fn owner(context: &Context, transactional_id: Option<&str>) -> u64 {
+    let name = match (transactional_id, context.principal()) {
+        (Some(id), _) => [KIND, "/", id].concat(),
+        (None, Principal::User(user)) => ["user/", &user.name].concat(),
+        (None, _) => return 0,
+    };
+    // Users choose their ids, so they must not be able to find a collision.
+    let digest = ring::digest::digest(&ring::digest::SHA256, name.as_bytes());
+    digest.as_ref().first_chunk().copied().map_or(0, u64::from_be_bytes)
+}
 
 /// The variants have Kafka's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
@@ -159,6 +173,7 @@ impl Transaction {
 
     async fn mark(&self, partitions: &[Partition], marker: Marker) -> Result<(), Fault> {
         let State { producer, epoch, serial, .. } = self.state;
+        let owner = owner(&self.context, Some(&self.state.id));
         let mark = |it: &Partition| Mark {
             namespace: bind(self.context.namespace(), it.index),
             queue: it.topic.clone(),
@@ -166,6 +181,7 @@ impl Transaction {
             epoch: epoch as u32,
             serial,
             marker: marker.into(),
+            owner,
         };
         cluster::mark(&self.gateway, Vec::from_iter(partitions.iter().map(mark)).into_iter()).await
     }

@@ -112,7 +112,8 @@ fn head(bytes: &[u8]) -> Option<Result<Head, Fault>> {
         Err(invalid("the producer id, epoch or sequence number is negative"))
     } else {
         let (epoch, first) = (epoch as u32, first as u32);
-        let sequence = |producer| Sequence { producer, epoch, first, is_transactional, follows: false };
+        let sequence =
+            |producer| Sequence { producer, epoch, first, is_transactional, ..Sequence::default() };
         Ok(Head {
             attributes,
             time_ms,

@@ -1,6 +1,10 @@
 //! Row keys for log queues: see [`Table::Log`].
 
-use super::{Due, Key, QueueId, Table};
+use super::{Due, Fields, Key, QueueId, Table};
+use crate::store::StoreError;
+
+/// A producer's id and its owner.
+pub(crate) type AppenderId = (u64, u64);
 
 /// The kinds of rows in [`Table::Log`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -8,7 +12,7 @@ use super::{Due, Key, QueueId, Table};
 pub(crate) enum LogRow {
     /// Value: `command::LogSettings`.
     Settings = 0,
-    /// By producer. Value: `row::Appender`.
+    /// By producer and owner. Value: `row::Appender`.
     Appender = 1,
     /// An open transaction, by its first position. Value: how many of its chunks are stored (u64).
     Open = 2,
@@ -31,6 +35,17 @@ pub(crate) fn log_row(id: QueueId, kind: LogRow, number: u64) -> Key {
     log_rows(id, kind).u64(number)
 }
 
+pub(crate) fn log_appender(id: QueueId, (producer, owner): AppenderId) -> Key {
+    log_row(id, LogRow::Appender, producer).u64(owner)
+}
+
+impl Fields<'_> {
+    pub(crate) fn appender(&mut self) -> Result<AppenderId, StoreError> {
+        let owner = self.u64()?;
+        Ok((self.u64()?, owner))
+    }
+}
+
 pub(crate) fn log_latest(id: QueueId, hash: u128) -> Key {
     log_rows(id, LogRow::Latest).u128(hash)
 }
@@ -39,6 +54,6 @@ pub(crate) fn deadline_compaction(time_ms: u64, id: QueueId) -> Key {
     Key::table(Table::Deadline).u64(time_ms).u8(Due::Compaction as u8).queue(id)
 }
 
-pub(crate) fn deadline_appender(time_ms: u64, id: QueueId, producer: u64) -> Key {
-    Key::table(Table::Deadline).u64(time_ms).u8(Due::Appender as u8).queue(id).u64(producer)
+pub(crate) fn deadline_appender(time_ms: u64, id: QueueId, (producer, owner): AppenderId) -> Key {
+    Key::table(Table::Deadline).u64(time_ms).u8(Due::Appender as u8).queue(id).u64(producer).u64(owner)
 }

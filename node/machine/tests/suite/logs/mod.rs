@@ -53,7 +53,8 @@ fn append(records: &[Record], sequence: Option<Sequence>) -> Append {
 }
 
 fn mark(producer: u64, epoch: u32, serial: u64, marker: Marker) -> Mark {
-    Mark { namespace: PARTITION.into(), queue: LOG.into(), producer, epoch, serial, marker: marker.into() }
+    let (namespace, queue, marker) = (PARTITION.into(), LOG.into(), marker.into());
+    Mark { namespace, queue, producer, epoch, serial, marker, owner: 0 }
 }
 
 fn trim(offset: u64) -> TrimLog {
@@ -120,16 +121,17 @@ impl World {
 
 /// Samples for the golden files and for mutation.
 pub fn everything_new() -> Vec<Op> {
-    let sequence = Sequence { producer: 7, epoch: 1, is_transactional: true, ..Sequence::default() };
+    let sequence =
+        Sequence { producer: 7, owner: 9, epoch: 1, is_transactional: true, ..Sequence::default() };
     let configs = vec![LogConfig { name: "cleanup.policy".into(), value: "compact".into() }];
     vec![
         create(LogSettings { retention_ms: 1 << 30, retention_bytes: 1 << 30, ..LogSettings::default() })
             .into(),
         update(LogSettings { configs, ..compacted() }).into(),
         Append { time_ms: Some(5), ..append(&[record("a", "1"), ("b".into(), None)], None) }.into(),
-        mark(7, 1, 1, Marker::Begin).into(),
+        Mark { owner: 9, ..mark(7, 1, 1, Marker::Begin) }.into(),
         append(&[record("a", "2")], Some(sequence)).into(),
-        mark(7, 1, 1, Marker::Abort).into(),
+        Mark { owner: 9, ..mark(7, 1, 1, Marker::Abort) }.into(),
         trim(1).into(),
     ]
 }

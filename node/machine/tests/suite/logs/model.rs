@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use proptest::collection;
 use proptest::prelude::*;
-use quorate_machine::command::{DeleteSub, LogSettings, Marker, Sequence, Start};
+use quorate_machine::command::{DeleteSub, LogSettings, Mark, Marker, Purge, Sequence, Start};
 use quorate_machine::read;
 use quorate_machine::reply::Appended;
 
-use super::{LAG_MS, LOG, Record, TOMBSTONE_MS, compacted, decode, mark, subscribe, trim, update};
+use super::{LAG_MS, LOG, PARTITION, Record, TOMBSTONE_MS, compacted, decode, mark, subscribe, trim, update};
 use crate::common::World;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -54,6 +54,7 @@ enum Step {
         fences: bool,
     },
     Trim(u64),
+    Purge,
     Compact(bool),
     Subscribe,
     Pass(u64),
@@ -70,16 +71,23 @@ fn step() -> impl Strategy<Value = Step> {
         6 => (producer(), flag(), prop::bool::weighted(0.2))
             .prop_map(|(producer, commits, fences)| Step::Toggle { producer, commits, fences }),
         1 => (0..4u64).prop_map(Step::Trim),
+        1 => Just(Step::Purge),
         1 => prop::bool::weighted(0.8).prop_map(Step::Compact),
         2 => Just(Step::Subscribe),
         4 => prop_oneof![Just(1), Just(LAG_MS), Just(TOMBSTONE_MS)].prop_map(Step::Pass),
     ]
 }
 
+/// Two of the producers use the same id, and two have the same owner.
+fn id_and_owner(by: u64) -> (u64, u64) {
+    (by / 2, by % 2)
+}
+
 impl Producer {
-    fn sequence(&self, producer: u64) -> Sequence {
+    fn sequence(&self, by: u64) -> Sequence {
+        let (producer, owner) = id_and_owner(by);
         let first = self.sent.last().map_or(0, |(first, _, records)| first + records.len() as u32);
-        Sequence { producer, epoch: self.epoch, first, is_transactional: self.is_open, follows: false }
+        Sequence { producer, epoch: self.epoch, first, is_transactional: self.is_open, follows: false, owner }
     }
 }
 
@@ -102,11 +110,10 @@ impl Model {
         let records = Vec::from_iter((offset..).zip(keys).map(record));
         let sequence = by.map(|by| self.producers.entry(by).or_default().sequence(by));
         assert_eq!(world.append(&records, sequence), Appended::Stored { offset, time_ms: world.clock_ms });
-        let fate =
-            sequence.filter(|it| it.is_transactional).map_or(Fate::Committed, |it| Fate::Open(it.producer));
+        let fate = by.filter(|by| self.producers[by].is_open).map_or(Fate::Committed, Fate::Open);
         self.log.extend(records.iter().map(|record| (record.clone(), fate)));
-        if let Some(Sequence { producer, first, .. }) = sequence {
-            self.producers.entry(producer).or_default().sent.push((first, offset, records));
+        if let Some((by, Sequence { first, .. })) = by.zip(sequence) {
+            self.producers.entry(by).or_default().sent.push((first, offset, records));
         }
     }
 
@@ -152,7 +159,8 @@ impl Model {
             false => (Marker::Abort, Fate::Aborted),
         };
         // Coordinators repeat them.
-        (0..2).for_each(|_| drop(world.ok(mark(producer, own.epoch, own.serial, marker))));
+        let (id, owner) = id_and_owner(producer);
+        (0..2).for_each(|_| drop(world.ok(Mark { owner, ..mark(id, own.epoch, own.serial, marker) })));
         self.log.iter_mut().filter(|it| it.1 == Fate::Open(producer)).for_each(|it| it.1 = fate);
     }
 
@@ -164,6 +172,15 @@ impl Model {
             Step::Trim(more) => {
                 self.start = (self.start + more).min(self.stable()).max(self.start);
                 world.ok(trim(self.start));
+            }
+            Step::Purge => {
+                let is_purged =
+                    world.one(Purge { namespace: PARTITION.into(), name: LOG.into() }.into()).is_ok();
+                assert_eq!(is_purged, self.stable() == self.log.len() as u64);
+                if is_purged {
+                    self.start = self.stable();
+                    self.subscribed = self.subscribed.take().map(|_| (Vec::new(), self.start));
+                }
             }
             Step::Compact(compacts) => {
                 (self.is_compacted, self.was_compacted) = (compacts, self.was_compacted || compacts);
@@ -196,6 +213,8 @@ impl Model {
         assert!(native.into_iter().map(|it| decode(it.message)).eq(read.iter().map(|it| it.1.clone())));
         if !self.was_compacted {
             assert_eq!(read, committed);
+            let stat = read::queue(&world.store, PARTITION, LOG).expect("it exists").stat;
+            assert_eq!(stat.map(|it| it.length), Some(bounds.end - bounds.start));
             assert!(
                 world
                     .records(false)

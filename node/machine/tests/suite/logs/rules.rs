@@ -45,7 +45,7 @@ fn sequence_wraps_and_an_idle_producer_is_forgotten() {
     assert_eq!(world.append(&two, at(0)), Appended::OutOfOrder);
     assert_eq!(offset(world.append(&two, at(1))), 2);
     world.pass(APPENDER_TTL_MS);
-    assert_eq!(read::appenders(&world.store, PARTITION, LOG, 0).expect("it exists"), []);
+    assert_eq!(read::appenders(&world.store, PARTITION, LOG, None).expect("it exists"), []);
     assert_eq!(
         world.append(&two, Some(Sequence { first: 9, follows: true, ..Sequence::default() })),
         Appended::OutOfOrder

@@ -1,0 +1,55 @@
+//! Tests that what an idempotent Kafka producer writes to a full queue reaches its dead-letter queue.
+
+use quorate_client::{Forward, NewQueue, OnFull, SubscriptionSettings};
+
+use super::limited;
+use crate::disk::Loss;
+use crate::drills::harness::{NODES, Outcome, Stage};
+use crate::drills::kafka::peer::{Peer, Producer};
+use crate::drills::kafka::{ask, told};
+use crate::drills::orders::bodies;
+use crate::world::{ROOT, token_of};
+
+const SOURCE: &str = "by-kafka";
+pub(super) const TARGET: &str = "from-kafka";
+
+fn as_root(mut peer: Peer) -> Peer {
+    peer.token = Some(token_of(ROOT).as_str().into());
+    peer
+}
+
+/// Restarts the nodes with a Kafka port.
+pub(super) fn listen(stage: &mut Stage) -> Outcome {
+    for node in NODES {
+        stage.world.nodes[node].has_kafka.set(true);
+        stage.world.crash(node, Loss::Nothing);
+    }
+    stage.heal()
+}
+
+pub(super) fn declare(stage: &mut Stage) -> Outcome<Producer> {
+    stage.ask("create the queues for Kafka", async |root| {
+        root.queues().create(TARGET, limited(2, OnFull::Reject)).await?;
+        let forward = Forward { dropped: Some(TARGET.into()), ..Forward::default() };
+        let default_subscription = SubscriptionSettings { forward, ..SubscriptionSettings::default() };
+        let settings = limited(1, OnFull::DropOldest);
+        root.queues().create(SOURCE, NewQueue { settings, default_subscription }).await.map(drop)
+    })?;
+    ask(stage, "get a producer id", async |peer| as_root(peer).init(None).await.map_err(told))
+}
+
+/// Writes the producer's next number. It retries until that is confirmed.
+pub(super) fn produce(stage: &mut Stage, by: Producer, number: u64) -> Outcome {
+    ask(stage, "produce", move |peer| async move {
+        as_root(peer).produce((SOURCE, 0), by, number as i32, number).await.map_err(told)
+    })
+}
+
+/// Each number below `end` must have arrived once, in order.
+pub(super) fn check(stage: &mut Stage, end: u64) -> Outcome {
+    let stored = stage.ask("read a queue", async |client| bodies(&client, TARGET).await)?;
+    if stored.iter().cloned().eq((0..end).map(|number| number.to_string())) {
+        return Ok(());
+    }
+    Err(format!("{TARGET} has {stored:?}, but confirmed were the numbers below {end}"))
+}
