@@ -26,6 +26,7 @@ use super::{is_name, names_of};
 use crate::caller::{Caller, permit};
 use crate::cluster::{self, Topic};
 use crate::fault::{Fault, Told as _};
+use crate::limits::CALL_TIMEOUT;
 use crate::wire::{text, topic_name};
 
 const PLACEMENT: &str = "replicas cannot be assigned by hand: Quorate places its shards itself";
@@ -149,7 +150,16 @@ async fn widen(caller: &Caller, context: &Context, partitions: u32) -> Result<()
              {name} --partitions {partitions}`"
         );
         if fault.code == Code::TopicAuthorizationFailed { Fault::new(Code::PolicyViolation, advice) } else { fault }
-    })
+    })?;
+    // Shard 0 has added them, and a home in another shard learns of that a little later.
+    let deadline = Instant::now() + CALL_TIMEOUT;
+    while caller.service().partition_shards(context).await?.len() < partitions as usize {
+        if Instant::now() >= deadline {
+            return Err(Fault::new(Code::RequestTimedOut, "the new partitions are not ready yet"));
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    Ok(())
 }
 
 pub(crate) async fn create_partitions(
