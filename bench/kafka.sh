@@ -17,7 +17,7 @@ native() {
         --endpoint "$(quorate_endpoints)" | jq -e 'select(.verified) | .msgs_per_second'
 }
 
-# kafka TOPIC BYTES SECONDS WINDOW
+# kafka TOPIC BYTES SECONDS WINDOW IDEMPOTENT
 kafka() { "$scratch/load" "$(printf '127.0.0.1:%s,' $((quorate_port + 4)) $((quorate_port + 14)) $((quorate_port + 24)))" "$@"; }
 
 read_numbers "runs seconds window" "$@"
@@ -34,11 +34,13 @@ for run in $(seq "$runs"); do
     for bytes in 1024 100; do
         publish=$(native publish "$bytes")
         receive=$(native receive "$bytes")
-        kafka "rate-$bytes" "$bytes" "$seconds" "$window" | jq -c ". + {bytes: $bytes, publish: $publish, receive: $receive}"
+        idempotent=$(kafka "idempotent-$bytes" "$bytes" "$seconds" "$window" true | jq -e .produce)
+        kafka "rate-$bytes" "$bytes" "$seconds" "$window" false |
+            jq -c ". + {bytes: $bytes, idempotent: $idempotent, publish: $publish, receive: $receive}"
     done >>"$scratch/rates"
     leader=$(<"$scratch/quorate/n$(node_of_role leader).pid")
     (sleep 3 && kill -KILL "$leader") &
-    kafka pause 100 6 16 >>"$scratch/pauses"
+    kafka pause 100 6 16 true >>"$scratch/pauses"
     wait
     stop quorate || true
 done
@@ -46,7 +48,9 @@ done
 jq -rs 'def median(f): map(f) | sort | .[length / 2 | floor];
     def ratio(f): median(f) * 100 | round / 100;
     "librdkafka \(.[0].librdkafka); medians, in messages per second.\n",
-    "| Bytes | Produce | Native publish | Ratio | Fetch | Native receive | Ratio |", "|---|---|---|---|---|---|---|",
-    (group_by(-.bytes)[] | "| \(.[0].bytes) | \(median(.produce)) | \(median(.publish)) | \(ratio(.produce / .publish))"
-        + " | \(median(.fetch)) | \(median(.receive)) | \(ratio(.fetch / .receive)) |")' "$scratch/rates"
+    "| Bytes | Native publish | Produce (ratio) | Idempotent (ratio) | Native receive | Fetch (ratio) |",
+    "|---|---|---|---|---|---|",
+    (group_by(-.bytes)[] | "| \(.[0].bytes) | \(median(.publish)) | \(median(.produce)) (\(ratio(.produce / .publish)))"
+        + " | \(median(.idempotent)) (\(ratio(.idempotent / .publish)))"
+        + " | \(median(.receive)) | \(median(.fetch)) (\(ratio(.fetch / .receive))) |")' "$scratch/rates"
 jq -rs '"\nLongest pause of a producer when the leader is killed, in ms: \(map(.pause_ms) | sort | join(", "))"' "$scratch/pauses"

@@ -41,8 +41,9 @@ static rd_kafka_t *connect_as(rd_kafka_type_t type, const char *const *settings)
 }
 
 // Returns the rate. Each record starts with its number.
-static double produce(const char *servers, const char *name, size_t size, double seconds, const char *window) {
-    const char *settings[] = {"bootstrap.servers", servers, "enable.idempotence", "true", "linger.ms", "1",
+static double produce(const char *servers, const char *name, size_t size, double seconds, const char *window,
+                      const char *idempotent) {
+    const char *settings[] = {"bootstrap.servers", servers, "enable.idempotence", idempotent, "linger.ms", "1",
                               "queue.buffering.max.messages", window, "log_level", "0", NULL};
     rd_kafka_t *client = connect_as(RD_KAFKA_PRODUCER, settings);
     rd_kafka_topic_t *topic = rd_kafka_topic_new(client, name, NULL);
@@ -82,10 +83,10 @@ static double fetch(const char *servers, const char *name, size_t size) {
 }
 
 int main(int count, char **arguments) {
-    if (count != 6 || atoi(arguments[3]) < 8) fail("usage: load SERVERS TOPIC BYTES SECONDS WINDOW");
+    if (count != 7 || atoi(arguments[3]) < 8) fail("usage: load SERVERS TOPIC BYTES SECONDS WINDOW true|false");
     const char *servers = arguments[1], *topic = arguments[2];
     size_t size = atoi(arguments[3]);
-    double produced = produce(servers, topic, size, atof(arguments[4]), arguments[5]);
+    double produced = produce(servers, topic, size, atof(arguments[4]), arguments[5], arguments[6]);
     double fetched = fetch(servers, topic, size);
     printf("{\"produce\": %.0f, \"fetch\": %.0f, \"pause_ms\": %.0f, \"librdkafka\": \"%s\"}\n", produced, fetched,
            longest_pause * 1000, rd_kafka_version_str());
