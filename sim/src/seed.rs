@@ -90,7 +90,7 @@ mod tests {
     use super::Rng;
 
     #[test]
-    fn output_is_determined_by_seed_and_stream_name() {
+    fn random_numbers_are_determined_by_seed_and_stream_name() {
         let draw = |seed, stream| {
             let mut rng = Rng::new(seed, stream);
             std::array::from_fn::<u64, 8, _>(|_| rng.next())

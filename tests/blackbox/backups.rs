@@ -247,7 +247,7 @@ fn backup_in_format_version_1_can_be_restored() {
 }
 
 #[test]
-fn a_backup_is_read_from_a_store_that_ignores_range() {
+fn backup_is_read_from_an_s3_server_that_ignores_range_requests() {
     use std::io::{BufRead as _, BufReader, Write as _};
 
     let cluster = Cluster::start(1, &[]);

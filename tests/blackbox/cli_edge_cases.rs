@@ -65,7 +65,7 @@ fn publish_stops_at_a_rejected_line() {
 
 /// What a program has not read yet is not handed to another, however long it takes.
 #[test]
-fn a_slow_reader_gets_each_message_once() {
+fn receive_command_piped_to_a_slow_reader_prints_each_message_once() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q", "--lease", "1s", "--max-attempts", "2"]).ok();
     let line = "x".repeat(16_000) + "\n";

@@ -12,7 +12,7 @@ fn refuses(cluster: &mut Cluster, index: usize, told: &[&str]) {
 }
 
 #[test]
-fn a_directory_of_another_node_is_refused() {
+fn data_directory_of_another_node_is_rejected() {
     let mut cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     assert_eq!(cluster.node(0).stop(), 0);
@@ -99,7 +99,7 @@ fn node_with_another_clusters_directory_cannot_join() {
 }
 
 #[test]
-fn a_newer_format_is_refused_and_left_alone() {
+fn data_directory_in_a_newer_format_is_rejected_and_left_unmodified() {
     let mut cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     assert_eq!(cluster.node(0).stop(), 0);

@@ -219,7 +219,7 @@ fn node_waiting_for_peers_can_be_stopped() {
 
 /// P14: creating is covered by the quota, so that what was created can be deleted again.
 #[test]
-fn large_filters_do_not_wedge_a_small_state_database() {
+fn state_database_filled_by_large_subscription_filters_can_be_freed_by_deleting_queues() {
     let mut cluster = Cluster::start(1, &["--map-bytes-max", "16MiB", "--log-bytes-max", "1MiB"]);
     let client = cluster.client(s(20));
     let runtime = crate::harness::runtime();

@@ -13,7 +13,7 @@ use crate::harness::{Cluster, runtime, s, until};
 const WIDE: &str = r#"it's a/b,c:"é"\ $x"#;
 
 #[test]
-fn queue_name_with_special_characters_works_in_leases_hints_and_metrics() {
+fn queue_name_with_special_characters_works_in_lease_ids_suggested_commands_and_metrics() {
     let cluster = Cluster::start(1, &[]);
     // Its name is a part of the wide one.
     cluster.quorate(&["queue", "create", "it's a/b"]).ok();

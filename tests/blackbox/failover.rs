@@ -6,7 +6,7 @@ use crate::harness::{Cluster, Node, runtime, s};
 
 /// P8 for a publisher whose session was open before. The simulator's `failover` drill bounds the time.
 #[test]
-fn a_dead_leader_and_a_silent_one_are_replaced() {
+fn killed_leader_and_frozen_leader_are_each_replaced_without_failing_publishes() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let client = cluster.client(s(30));

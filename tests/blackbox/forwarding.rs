@@ -134,7 +134,7 @@ fn leader_notices_when_a_forwarded_client_disconnects() {
 }
 
 #[test]
-fn the_client_stays_on_a_follower_until_it_can_reach_the_leader() {
+fn client_sends_requests_through_a_follower_until_it_can_reach_the_leader_directly() {
     let mut cluster = Cluster::start(3, &[]);
     let (leader, follower, is_open) = (cluster.leader(), cluster.follower(), Arc::default());
     let runtime = runtime();
@@ -173,7 +173,7 @@ fn the_client_stays_on_a_follower_until_it_can_reach_the_leader() {
 }
 
 #[test]
-fn a_connection_limit_counts_across_followers() {
+fn per_user_connection_limit_counts_connections_through_all_followers() {
     let cluster = Cluster::start(3, &["--user-connections-max", "1"]);
     let leader = cluster.leader();
     let followers = [1, 2].map(|step| &cluster.nodes()[(leader + step) % 3]);

@@ -127,7 +127,7 @@ fn rolling_restart_causes_no_client_errors() {
 /// All pods of a set have the same settings: whoever is not among the first members joins them. Before their
 /// pods go, the highest ones leave.
 #[test]
-fn pods_with_identical_settings_form_a_cluster_that_shrinks_by_ordinal() {
+fn pods_with_identical_settings_form_a_cluster_and_shrinking_removes_the_highest_ordinals() {
     let mut cluster = Cluster::prepare(0, &[]);
     let pods: Vec<usize> = (0..5).map(|pod| cluster.add(&format!("set-{pod}"))).collect();
     let first: Vec<String> =

@@ -55,7 +55,7 @@ fn anonymous(pid: u32) -> u64 {
 /// A full queue and a producer that sends on regardless, always with a gap behind what was refused: 10,000
 /// messages of 3 KiB, 30 MB.
 #[test]
-fn requests_rejected_by_precheck_do_not_grow_the_log() {
+fn publishes_rejected_before_proposal_do_not_grow_the_raft_log() {
     let cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q", "--max-length", "1"]).ok();
     cluster.quorate(&["publish", "q", "it is full"]).ok();

@@ -58,7 +58,7 @@ fn moved_message_records_its_origin_and_unblocks_its_queue() {
 
 /// A body that was wrong is right, and the message is in the queue once.
 #[test]
-fn edited_message_goes_to_the_end_of_its_queue() {
+fn edited_parked_message_is_republished_at_the_end_of_its_queue() {
     let cluster = Cluster::start(1, &[]);
     failed(&cluster);
     let correct = |more: &[&str]| cluster.quorate(&[&["parked", "move", "orders"], more].concat());

@@ -19,18 +19,18 @@ enum Away {
 }
 
 #[test]
-fn nothing_is_acknowledged_while_two_nodes_are_silent() {
+fn no_publish_is_confirmed_while_both_followers_are_frozen() {
     lose_the_majority(Away::Silent, true);
 }
 
 #[test]
-fn nothing_is_acknowledged_while_two_nodes_are_dead() {
+fn no_publish_is_confirmed_while_both_followers_are_dead() {
     lose_the_majority(Away::Dead, true);
 }
 
 /// The leader is among the two: nobody leads at all.
 #[test]
-fn nothing_is_acknowledged_while_the_leader_and_another_are_dead() {
+fn no_publish_is_confirmed_while_the_leader_and_a_follower_are_dead() {
     lose_the_majority(Away::Dead, false);
 }
 

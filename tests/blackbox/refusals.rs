@@ -109,7 +109,7 @@ fn usage_error_exits_with_code_2_before_any_request() {
 
 /// The command refuses before it sends; the server refuses what another client sends.
 #[test]
-fn a_body_over_the_limit_is_refused_and_one_at_the_limit_is_not() {
+fn body_over_the_size_limit_is_rejected_and_body_at_the_limit_is_accepted() {
     let cluster = with_one_message();
     let before = everything(&cluster);
     let file = cluster.file("big.bin", "x".repeat(17 * MIB));

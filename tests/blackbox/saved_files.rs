@@ -50,7 +50,7 @@ fn a_password_file_from_windows_works_and_an_empty_one_is_refused() {
 }
 
 #[test]
-fn an_empty_variable_does_not_override_the_settings_file() {
+fn empty_environment_variable_does_not_override_the_settings_file() {
     let file = from_windows("backup-to = \"/backups\"\n");
     let print = Command::new("", &["serve", "--config", "/dev/stdin", "--print-config"]);
     let printed = print.stdin(file.as_bytes()).env("QUORATE_BACKUP_TO", Path::new("")).run().ok().stdout;

@@ -156,7 +156,7 @@ fn consumer_exceeds_its_byte_limit_by_at_most_one_message() {
 
 /// What was released or retried comes again before anything later in a totally ordered queue (P3).
 #[test]
-fn total_order_redelivers_a_returned_message_first() {
+fn totally_ordered_queue_redelivers_a_requeued_message_first() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q", "--order", "total", "--backoff", "100ms..100ms"]).ok();
     cluster.command(&["publish", "q", "--file", "-"]).stdin(b"a\nb\nc\n").run().ok();

@@ -97,7 +97,7 @@ fn shown(page: &Path, examples: &[String]) {
 }
 
 #[test]
-fn unwritable_directory_is_reported() {
+fn man_command_reports_an_unwritable_output_directory() {
     let taken = QUORATE;
     Command::new("", &["man", "--dir", taken]).run().fails(1, &[taken, "what to do:"]);
 }

@@ -35,7 +35,7 @@ fn directory() -> TempDir {
 }
 
 #[test]
-fn double_charge_is_reduced_to_one_kill_and_reported_with_the_status_of_the_check() {
+fn double_charge_bug_is_minimised_to_one_fault_and_the_run_exits_with_the_check_status() {
     let (dir, once) = (directory(), r#"[ "$(charged | wc -l)" = 4 ] || exit 42"#);
     let run = with_orders(&dir, &["--only", "kill-before-ack"], once).run();
     assert_eq!(run.code, 42, "{}", run.stderr);
@@ -57,7 +57,7 @@ fn double_charge_is_reduced_to_one_kill_and_reported_with_the_status_of_the_chec
 }
 
 #[test]
-fn every_fault_is_injected_and_an_idempotent_worker_passes() {
+fn idempotent_worker_passes_under_every_kind_of_injected_fault() {
     let dir = directory();
     for kind in [
         "kill-before-ack",
@@ -76,7 +76,7 @@ fn every_fault_is_injected_and_an_idempotent_worker_passes() {
 }
 
 #[test]
-fn worker_in_another_process_group_is_killed_too() {
+fn kill_fault_also_reaches_a_worker_in_another_process_group() {
     let dir = directory();
     let worker = "setsid -w sh -c 'echo $$ >> pids; exec $Q receive orders'; exit";
     let verdict = r#"until [ "$(wc -l < pids)" = 2 ]; do sleep 0.1; done
@@ -91,7 +91,7 @@ fn worker_in_another_process_group_is_killed_too() {
 }
 
 #[test]
-fn mistakes_in_the_commands_are_named() {
+fn broken_setup_worker_or_check_command_is_reported_with_its_cause() {
     let dir = directory();
     for (args, code, phrase) in [
         (&["--worker", "no-such-worker", "--", "sleep", "100"][..], 2, "no-such-worker"),
@@ -108,7 +108,7 @@ fn mistakes_in_the_commands_are_named() {
 }
 
 #[test]
-fn no_process_or_directory_survives_an_interruption_or_a_kill() {
+fn interrupted_or_killed_chaos_run_leaves_no_process_or_directory_behind() {
     for signal in [Signal::INT, Signal::KILL] {
         let dir = directory();
         let worker = "(setsid sleep 600 & echo $! $$ > tmp); mv tmp pids; exec sleep 600";
@@ -131,7 +131,7 @@ fn no_process_or_directory_survives_an_interruption_or_a_kill() {
 }
 
 #[test]
-fn test_cluster_answers_each_line_and_stops_at_the_end_of_its_input() {
+fn test_cluster_command_answers_each_input_line_and_exits_at_eof() {
     let input = b"\xef\xbb\xbfleader\r\nadvance 24h\npartition n9\nexplode\nkill-leader";
     let run = Command::new("", &["test-cluster"]).stdin(input).run().ok();
     let lines: Vec<Value> =

@@ -79,7 +79,7 @@ fn watch_refreshes_until_interrupted() {
 }
 
 #[test]
-fn json_watch_prints_one_line_per_object_and_refresh() {
+fn json_watch_prints_one_line_per_object_on_each_refresh() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "a"]).ok();
     cluster.quorate(&["queue", "create", "b"]).ok();

@@ -96,7 +96,7 @@ fn transaction_larger_than_the_target_queues_capacity_fails_instead_of_waiting()
 }
 
 #[test]
-fn permission_to_consume_is_enough_for_progress_and_results() {
+fn consume_permission_is_enough_to_report_job_progress_and_results() {
     with_queues(async |cluster, client| {
         publish(&client, 0..2).await;
         let with_grant = |grant| NewUser {

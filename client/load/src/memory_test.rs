@@ -153,7 +153,7 @@ async fn load_generator_finds_no_violation_in_a_correct_queue() {
 }
 
 #[tokio::test]
-async fn load_generator_detects_a_queue_that_loses_repeats_or_reorders() {
+async fn load_generator_detects_lost_duplicated_and_reordered_messages() {
     let found = async |fault| {
         let outcome = Run::pipeline(&of(fault), load()).await.unwrap().finish().await;
         assert_eq!((outcome.published.errors, outcome.received.errors), (0, 0));

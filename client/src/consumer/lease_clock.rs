@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn prefers_the_faster_or_more_recent_clock_sample() {
+    async fn clock_sample_with_a_shorter_round_trip_or_a_later_time_is_preferred() {
         let begun = Instant::now();
         tokio::time::advance(100 * SECOND).await;
         let quick = LeaseClock::new(begun + 10 * SECOND, 10_000);

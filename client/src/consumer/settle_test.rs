@@ -83,7 +83,7 @@ fn rejections_fail_only_the_affected_messages() {
 }
 
 #[test]
-fn resent_ack_rejected_as_stale_has_an_unknown_outcome_unless_redelivered() {
+fn resent_ack_rejected_as_stale_has_an_unknown_outcome_unless_the_message_was_redelivered() {
     let shared = Shared::default();
     shared.synced(Instant::now(), 0);
     let delivery =

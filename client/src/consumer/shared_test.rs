@@ -66,7 +66,7 @@ fn popped(shared: &Shared) -> Vec<u64> {
 }
 
 #[test]
-fn revoking_a_lease_in_total_order_drops_later_buffered_messages() {
+fn revoked_lease_on_a_totally_ordered_queue_drops_later_buffered_messages() {
     let shared = total();
     shared.revoke(&v1::Revoked { first_position: 2, count: 1, first_token: 11 });
     assert_eq!(popped(&shared), [10]);
@@ -75,7 +75,7 @@ fn revoking_a_lease_in_total_order_drops_later_buffered_messages() {
 }
 
 #[test]
-fn revoking_a_lease_in_total_order_keeps_buffered_messages_at_earlier_positions() {
+fn revoked_lease_on_a_totally_ordered_queue_keeps_earlier_buffered_messages() {
     let shared = shared();
     attach(&shared, &attached(false));
     push(&shared, vec![delivery(7, 10), delivery(8, 11), delivery(5, 12)]);
@@ -85,7 +85,7 @@ fn revoking_a_lease_in_total_order_keeps_buffered_messages_at_earlier_positions(
 }
 
 #[test]
-fn total_order_blocks_later_messages_until_a_release_is_confirmed() {
+fn totally_ordered_queue_withholds_later_messages_until_a_release_is_confirmed() {
     let shared = total();
     pop(&shared);
     pop(&shared);
@@ -102,7 +102,7 @@ fn total_order_blocks_later_messages_until_a_release_is_confirmed() {
 }
 
 #[test]
-fn key_order_blocks_only_messages_with_the_same_key() {
+fn key_ordered_queue_withholds_only_messages_with_the_same_key() {
     let shared = shared();
     attach(&shared, &v1::Attached { order: v1::Order::Key.into(), ..Default::default() });
     let of_key = |position: u64, key: &str| {
@@ -201,7 +201,7 @@ async fn message_whose_lease_expired_in_transit_is_not_delivered() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lease_expiry_in_total_order_drops_later_buffered_messages() {
+async fn expired_lease_on_a_totally_ordered_queue_drops_later_buffered_messages() {
     let shared = total();
     push(&shared, vec![v1::Delivery { lease_left_ms: 3 * LEASE_MS, ..delivery(5, 14) }]);
     tokio::time::advance(KNOWN).await;
@@ -219,7 +219,7 @@ async fn lease_expiry_in_total_order_drops_later_buffered_messages() {
 /// The server's answer to what is given back overtakes its news: that something was leased, and that it was
 /// taken back.
 #[tokio::test(start_paused = true)]
-async fn rejected_release_in_total_order_pauses_delivery_until_the_lease_is_revoked() {
+async fn rejected_release_pauses_a_totally_ordered_queue_until_the_lease_is_revoked() {
     let late = || vec![v1::Delivery { lease_left_ms: 3 * LEASE_MS, ..delivery(6, 15) }];
     let gone = |first_position, count, first_token| v1::Revoked { first_position, count, first_token };
     for news_first in [false, true] {
@@ -250,7 +250,7 @@ async fn rejected_release_in_total_order_pauses_delivery_until_the_lease_is_revo
 }
 
 #[tokio::test(start_paused = true)]
-async fn lease_expiry_in_key_order_drops_only_later_messages_with_that_key() {
+async fn expired_lease_on_a_key_ordered_queue_drops_only_later_messages_with_that_key() {
     let shared = shared();
     attach(&shared, &v1::Attached { order: v1::Order::Key.into(), ..Default::default() });
     let longer = |delivery| v1::Delivery { lease_left_ms: 3 * LEASE_MS, ..delivery };

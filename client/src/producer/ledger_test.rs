@@ -97,7 +97,7 @@ fn reconnect_resends_batches_with_the_same_sequence_numbers() {
 }
 
 #[test]
-fn batches_after_a_rejected_one_are_renumbered() {
+fn batches_after_a_rejected_batch_get_new_sequence_numbers() {
     let (mut ledger, mut answers) = filled(1, &["a", "bad", "c", "d"]);
     sent(&mut ledger);
     ledger.refuse(12, 1, &invalid());

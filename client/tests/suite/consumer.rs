@@ -129,7 +129,7 @@ async fn failure_of_a_background_ack_is_reported_once_when_the_caller_asks() {
 }
 
 #[tokio::test]
-async fn an_idle_consumer_leaves_a_leader_that_went_silent() {
+async fn idle_consumer_moves_to_another_node_when_the_leader_stops_responding() {
     let (silent, next) = (leased(0).await, leased(1).await);
     let endpoints = [&silent, &next].map(|fake| format!("http://{}", fake.address));
     let client =
@@ -143,7 +143,7 @@ async fn an_idle_consumer_leaves_a_leader_that_went_silent() {
 
 /// Buffered messages must wait until a returned message has been redelivered.
 #[tokio::test]
-async fn total_order_redelivers_a_returned_message_before_later_ones() {
+async fn totally_ordered_queue_redelivers_a_requeued_message_before_later_messages() {
     for wait in [false, true] {
         let fake = leased(5).await;
         fake.state.lock().total = true;

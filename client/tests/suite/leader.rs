@@ -63,7 +63,7 @@ async fn definite_errors_are_not_retried() {
 
 /// The first attempt may have been applied, so a rejection of the retry proves nothing.
 #[tokio::test]
-async fn write_with_a_lost_response_stays_unknown_despite_later_errors() {
+async fn write_with_a_lost_response_reports_an_unknown_outcome_even_if_its_retry_is_rejected() {
     let fake = Fake::start().await;
     let queues = fake.client(WAIT_TIMEOUT).queues();
     fake.state.lock().queue_answers = ["UNKNOWN", "UNKNOWN_QUEUE", "OVERLOADED", "UNKNOWN_QUEUE"].into();
@@ -75,7 +75,7 @@ async fn write_with_a_lost_response_stays_unknown_despite_later_errors() {
 }
 
 #[tokio::test]
-async fn without_a_leader_only_possibly_applied_writes_are_unknown() {
+async fn without_a_leader_only_possibly_applied_writes_report_an_unknown_outcome() {
     let fake = Fake::start().await;
     let client = fake.client(Duration::from_millis(300));
     for (reason, unknown) in [("UNKNOWN", true), ("NO_QUORUM", false)] {
@@ -112,7 +112,7 @@ async fn hung_node_does_not_block_a_request_that_others_can_serve() {
 
 /// A silent leader is doubted after a second, and trying it takes another: the election comes in between.
 #[tokio::test(start_paused = true)]
-async fn new_leader_is_found_while_a_call_to_the_silent_one_is_pending() {
+async fn new_leader_is_found_while_a_call_to_the_unresponsive_old_leader_is_pending() {
     let ([silent, next], client) = in_memory(WAIT_TIMEOUT);
     next.state.lock().leader_addr = Some(silent.address.clone());
     let producer = client.raw_queue("q").producer().open().await.unwrap();

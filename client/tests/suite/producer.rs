@@ -277,7 +277,7 @@ async fn messages_linger_to_fill_a_batch() {
 
 /// An open producer is in use, however little it has to send.
 #[tokio::test]
-async fn an_idle_producer_keeps_its_session() {
+async fn idle_producer_keeps_its_session_alive() {
     let fake = Fake::start().await;
     let queue = fake.client(WAIT_TIMEOUT).raw_queue("q");
     let producer = queue.producer().ttl(Duration::from_millis(200)).open().await.unwrap();

@@ -34,7 +34,7 @@ async fn publish_in_transit_between_shards_is_retried_and_times_out_with_an_unkn
 }
 
 #[tokio::test(start_paused = true)]
-async fn queue_deletion_reports_the_original_in_transit_error_if_its_retry_is_rejected() {
+async fn queue_deletion_retries_while_messages_are_in_transit_and_reports_that_if_a_retry_fails() {
     let ([fake], client) = in_memory(Duration::from_secs(10));
     fake.state.lock().queue_answers = ["IN_TRANSIT", "IN_TRANSIT"].into();
     client.queues().delete("q").await.unwrap();

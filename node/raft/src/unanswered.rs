@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn requests_do_not_wait_for_abandoned_responses() {
+    async fn request_waiting_for_in_flight_capacity_fails_when_the_response_stream_is_dropped() {
         let (requests, answers) = sides(MAX);
         assert!(requests.take(2 * HALF).await);
         let waiting = tokio::spawn(async move { requests.take(1).await });

@@ -83,7 +83,7 @@ fn opening_the_log_marks_the_directory_as_used() {
 }
 
 #[test]
-fn one_corrupt_identity_copy_is_repaired_but_two_are_fatal() {
+fn corrupt_identity_file_is_repaired_from_its_copy_unless_both_are_corrupt() {
     let tmp = tempfile::tempdir().unwrap();
     let (a, b) = (tmp.path().join("identity.a"), tmp.path().join("identity.b"));
     let whose = used(tmp.path());
@@ -137,7 +137,7 @@ fn used_directory_without_a_log_is_reported_as_data_loss() {
 }
 
 #[test]
-fn a_log_without_an_identity_is_not_a_new_directory() {
+fn directory_with_a_log_but_no_identity_file_fails_to_open() {
     let tmp = tempfile::tempdir().unwrap();
     used(tmp.path());
     fs::remove_file(tmp.path().join("identity.a")).unwrap();
@@ -167,7 +167,7 @@ fn truncated_state_file_reports_corruption_without_crashing() {
 }
 
 #[test]
-fn lost_meta_page_reports_corruption_instead_of_rolling_back() {
+fn corrupt_lmdb_meta_page_is_reported_instead_of_rolling_back() {
     let tmp = tempfile::tempdir().unwrap();
     let data = used_state(tmp.path());
     let whole = fs::read(&data).unwrap();

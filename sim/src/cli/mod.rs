@@ -92,7 +92,7 @@ mod tests {
     use super::seeds;
 
     #[test]
-    fn seeds_are_a_number_or_a_range() {
+    fn seeds_argument_parses_as_a_number_or_a_range() {
         assert_eq!(seeds("7"), Ok(7..8));
         assert_eq!(seeds("7..9"), Ok(7..9));
         assert!(seeds("9..7").is_err() && seeds("x").is_err() && seeds("7..").is_err());

@@ -1,5 +1,5 @@
-//! Tests that a node stops when its state machine diverges from the other replicas, and that they keep
-//! running. The node may be the leader or a follower.
+//! Tests that a node stops when its state machine diverges from the other replicas, and that those replicas
+//! keep running. The node may be the leader or a follower.
 
 use std::cell::Cell;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! Injects network, disk, clock and process faults, on a schedule generated from the simulation's seed.
 //!
-//! Like a process supervisor, it also restarts a stopped node once no fault keeps it down. Only nodes with
-//! damaged disks may fail to come back.
+//! Like a process supervisor, this module also restarts a stopped node once no fault keeps that node down.
+//! Only nodes with damaged disks may fail to come back.
 //!
 //! No fault corrupts LMDB's B-tree structure, which would crash the simulator. No fault forces a log purge
 //! either, because small log size limits already cause them.

@@ -1,4 +1,4 @@
-//! Tests that the simulator can crash a node after it commits a request but before it responds.
+//! Tests that the simulator can crash a node between committing a request and responding.
 
 use std::cell::RefCell;
 use std::path::Path;

@@ -116,14 +116,14 @@ mod tests {
     }
 
     #[test]
-    fn inconsistent_sequence_number_indicates_a_different_session() {
+    fn inconsistent_sequence_number_indicates_a_different_producer_session() {
         assert_eq!(outbox(&[Fate::Stored, Fate::Open]).opened(10), Told::Foreign, "a receipt and no message");
         assert_eq!(outbox(&[Fate::Open]).opened(12), Told::Foreign, "more than was sent");
         assert_eq!(outbox(&[Fate::Open]).opened(0), Told::Foreign, "begun anew");
     }
 
     #[test]
-    fn closing_a_session_resets_the_outbox() {
+    fn closing_a_producer_session_forgets_its_sent_messages() {
         let mut outbox = outbox(&[Fate::Stored]);
         outbox.closed();
         assert_eq!(outbox.opened(0), Told::Resolved { stored: vec![], again: vec![] });

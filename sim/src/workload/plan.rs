@@ -428,14 +428,14 @@ mod tests {
     }
 
     #[test]
-    fn same_seed_gives_the_same_workload_plan() {
+    fn same_seed_generates_the_same_workload() {
         let made = |seed| format!("{:?}", WorkloadPlan::from_seed(&mut Rng::new(seed, "workload")));
         assert_eq!(made(1), made(1));
         assert_ne!(made(1), made(2));
     }
 
     #[test]
-    fn plans_stay_within_server_limits() {
+    fn generated_workloads_use_only_settings_within_server_limits() {
         for plan in plans() {
             assert!((1..=4).contains(&plan.queues.len()) && (1..=4).contains(&plan.hosts.len()));
             assert!(plan.queues.iter().all(|q| (100..=30_000).contains(&q.lease_ms)));
@@ -463,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn seeds_cover_every_kind_of_workload_plan() {
+    fn seeds_cover_every_kind_of_generated_workload() {
         let any = |is: &dyn Fn(&WorkloadPlan) -> bool| plans().any(|plan| is(&plan));
         let producer = |is: &dyn Fn(&ProducerPlan) -> bool| {
             any(&|plan| plan.actors.iter().any(|a| matches!(&a.role, Role::Producer(p) if is(p))))

@@ -58,7 +58,7 @@ fn session_cookie_works_only_with_the_csrf_header_and_until_logout() {
 }
 
 #[test]
-fn sessions_end_with_a_password_change_and_never_use_up_the_token_limit() {
+fn login_sessions_end_on_a_password_change_and_never_exhaust_the_token_limit() {
     let (cluster, api) = single(&[], "");
     let admin = with_token(&api, &admin_token(&api));
     admin.ok("PUT /v1/users/ada", r#"{"password":"ada's secret"}"#);
@@ -75,7 +75,7 @@ fn sessions_end_with_a_password_change_and_never_use_up_the_token_limit() {
 }
 
 #[test]
-fn stored_markup_is_never_served_as_a_page() {
+fn html_message_body_is_never_served_as_a_web_page() {
     let (_cluster, api) = single(&[], "");
     api.header("Content-Type: text/html").ok("POST /v1/queues/q/messages", "<script>1</script>");
     let body = api.call("GET /v1/queues/q/messages/1/body", "");

@@ -13,7 +13,7 @@ fn etag(reply: &Reply) -> &str {
 }
 
 #[test]
-fn etag_of_a_deleted_queue_does_not_match_its_successor() {
+fn etag_of_a_deleted_queue_does_not_match_the_recreated_queue() {
     let (_cluster, api) = single(&[], "");
     let old = api.call("GET /v1/queues/q", "");
     api.ok("DELETE /v1/queues/q", "");
@@ -69,7 +69,7 @@ fn cloudevents_are_deduplicated_only_if_source_and_id_both_match() {
 }
 
 #[test]
-fn event_stream_without_a_leader_reports_a_problem_event() {
+fn server_sent_event_stream_reports_an_error_event_when_there_is_no_leader() {
     let mut cluster = Cluster::start(3, &[]);
     let (leader, path) = (cluster.leader(), "GET /v1/queues/q/messages");
     let api = api_of(&cluster, (leader + 1) % 3);

@@ -53,7 +53,7 @@ fn fuzz(dir: &Path, api: &Curl, options: &[&str]) -> u64 {
 
 #[test]
 #[ignore = "full tier: slow, and installs schemathesis"]
-fn generated_requests_get_only_documented_answers() {
+fn fuzzed_requests_get_only_responses_that_the_openapi_spec_documents() {
     let cluster = Cluster::start(3, &[]);
     let api = api_of(&cluster, cluster.follower());
     let token = admin_token(&api);

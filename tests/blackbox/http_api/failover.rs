@@ -128,12 +128,12 @@ fn run(kills: usize) {
 }
 
 #[test]
-fn requests_stay_exactly_once_and_ordered_across_three_failovers() {
+fn messages_are_processed_exactly_once_and_in_order_across_three_failovers() {
     run(3);
 }
 
 #[test]
 #[ignore = "full tier: slow"]
-fn requests_stay_exactly_once_and_ordered_across_twenty_failovers() {
+fn messages_are_processed_exactly_once_and_in_order_across_twenty_failovers() {
     run(20);
 }

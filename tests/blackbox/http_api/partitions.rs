@@ -82,7 +82,7 @@ fn every_publish_endpoint_stores_a_message_once_in_the_right_partition() {
 }
 
 #[test]
-fn receive_is_fair_and_leases_only_what_it_returns() {
+fn receive_draws_from_every_partition_and_leases_only_the_messages_it_returns() {
     let (_cluster, api) = partitioned(r#","lease_ms":600000"#);
     publish(&api, &[[0; 40], [1; 40], [2; 40], [3; 40]].concat());
     let taken = lease(&api, 32);

@@ -48,7 +48,7 @@ fn search_by_id_header_time_and_escaped_text() {
 }
 
 #[test]
-fn newest_first_lists_every_message_once_although_large_ones_fill_the_pages() {
+fn newest_first_search_lists_every_message_once_when_large_messages_shorten_pages() {
     let (_cluster, api) = single(&[], "");
     for (count, bytes) in [(1000, 1), (7, 1 << 20), (500, 1)] {
         publish(&api, "q", (0..count).map(|_| json!({ "body": "x".repeat(bytes) })));

@@ -69,7 +69,7 @@ fn explain_endpoint_names_the_tenant_that_reached_its_rate_limit() {
 }
 
 #[test]
-fn key_header_is_utf8_or_base64() {
+fn message_key_header_must_be_utf8_or_base64() {
     let (cluster, api) = single(&[], "");
     let latin1 = cluster.dir().join("latin1");
     std::fs::write(&latin1, b"Quorate-Key: M\xfcller").expect("a file");

@@ -44,18 +44,18 @@ fn grow_and_shrink(shards: u64) {
 }
 
 #[test]
-fn three_nodes_become_six_and_three_again_under_load() {
+fn cluster_grows_from_three_to_six_nodes_and_shrinks_back_under_load() {
     grow_and_shrink(4);
 }
 
 #[test]
 #[ignore = "full tier: 39 replicas"]
-fn three_nodes_with_twelve_shards_become_six_and_three_again_under_load() {
+fn cluster_with_twelve_shards_grows_from_three_to_six_nodes_and_shrinks_back_under_load() {
     grow_and_shrink(12);
 }
 
 #[test]
-fn lost_node_is_replaced_unaided_and_deletes_its_old_replica_when_it_returns() {
+fn lost_node_is_replaced_automatically_and_deletes_its_old_replica_when_it_returns() {
     let mut cluster = start(2, &["--replace-after", "5s"]);
     let shard = place(&cluster, "shop");
     run(&cluster, "cluster rebalance --pause").ok();

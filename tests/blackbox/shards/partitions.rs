@@ -93,7 +93,7 @@ fn publish_to_a_full_partition_waits_for_space_without_delaying_other_partitions
 }
 
 #[test]
-fn full_queue_does_not_delay_other_subjects_from_the_same_partition() {
+fn full_queue_does_not_delay_messages_routed_by_subject_to_another_queue() {
     on_one_node(async |_, client| {
         let small = |route: &str| QueueSettings {
             routes: vec![route.into()],
@@ -116,7 +116,7 @@ fn full_queue_does_not_delay_other_subjects_from_the_same_partition() {
 }
 
 #[test]
-fn full_queue_does_not_delay_other_routes_of_an_exchange_from_the_same_partition() {
+fn full_queue_does_not_delay_messages_that_an_exchange_routes_to_another_queue() {
     on_one_node(async |_, client| {
         client.namespaces().add_partitions("default", 2, 0).await.expect("partitions");
         for queue in ["q", "other"] {

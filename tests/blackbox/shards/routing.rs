@@ -11,7 +11,7 @@ use crate::harness::curl::Curl;
 use crate::harness::{Cluster, Command, runtime, s, until};
 
 #[test]
-fn every_protocol_works_through_a_node_without_the_replica() {
+fn http_and_grpc_requests_work_through_a_node_without_a_replica_of_the_shard() {
     let cluster = start(1, &[]);
     let shard = place(&cluster, "shop");
     pin(&cluster, shard, [1, 2, 3]);
@@ -44,7 +44,7 @@ fn every_protocol_works_through_a_node_without_the_replica() {
 }
 
 #[test]
-fn generated_client_needs_the_right_shard_header() {
+fn plain_grpc_client_must_send_the_correct_shard_header() {
     let cluster = start(1, &[]);
     let shard = place(&cluster, "shop");
     pin(&cluster, shard, [1, 2, 3]);

@@ -39,7 +39,7 @@ fn amqp_port_is_5672_without_tls_and_5671_with_tls() {
 }
 
 #[test]
-fn amqp_policies_are_mounted_and_restart_the_nodes() {
+fn amqp_policies_are_mounted_and_changing_them_restarts_the_nodes() {
     let objects = example("amqp").objects();
     let files = Pod::of(only(&objects, "StatefulSet"), 0).files(&objects);
     let text = &files[settings(&objects)["amqp-policy"].as_str().expect("a path")];

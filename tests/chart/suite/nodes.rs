@@ -139,7 +139,7 @@ fn termination_grace_period_covers_node_shutdown() {
 }
 
 #[test]
-fn one_node_at_a_time_is_taken_down() {
+fn rolling_updates_and_evictions_take_down_one_node_at_a_time() {
     let objects = Release::new("rel").objects();
     let nodes = only(&objects, "StatefulSet");
     assert_eq!(nodes.number("/spec/updateStrategy/rollingUpdate/maxUnavailable"), 1);

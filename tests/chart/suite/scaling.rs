@@ -67,7 +67,7 @@ fn pod_names_are_added_to_the_certificate_in_blocks_of_64() {
 }
 
 #[test]
-fn the_tenth_pod_advertises_its_node_port() {
+fn pod_with_ordinal_9_advertises_the_node_port_of_its_service() {
     let objects = elastic(10).set(&["external.type=NodePort"]).objects();
     let port = find(&objects, "Service", "rel-quorate-9").number("/spec/ports/0/nodePort");
     let variables = Pod::of(only(&objects, "StatefulSet"), 9).variables("10.0.0.2");

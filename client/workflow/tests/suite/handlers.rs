@@ -45,7 +45,7 @@ async fn length(client: &Client, queue: &str) -> u64 {
 }
 
 #[tokio::test]
-async fn second_order_for_the_last_book_in_stock_is_sold_out() {
+async fn example_shop_marks_an_order_sold_out_once_the_last_book_is_reserved() {
     let (_cluster, client) = shop(None).await;
     for (number, wanted) in [(7, Status::Reserved), (8, Status::SoldOut)] {
         let mut delivery = Delivery::by_hand(order(Some("4711"), Status::Placed));
@@ -57,14 +57,14 @@ async fn second_order_for_the_last_book_in_stock_is_sold_out() {
 }
 
 #[tokio::test]
-async fn successful_charge_triggers_shipping() {
+async fn example_shop_queues_an_order_for_shipping_after_a_successful_charge() {
     let (_cluster, client) = shop(Some(order(Some("4711"), Status::Reserved))).await;
     charge(job(&client, 7)).await.unwrap().commit().await.unwrap();
     assert_eq!((status(&client).await, length(&client, PARCELS).await), (Status::Charged, 1));
 }
 
 #[tokio::test]
-async fn declined_card_restocks_the_book() {
+async fn example_shop_cancels_the_order_and_restocks_the_book_if_the_card_is_declined() {
     let (_cluster, client) = shop(Some(order(Some("declined"), Status::Reserved))).await;
     charge(job(&client, 7)).await.unwrap().commit().await.unwrap();
     assert_eq!((status(&client).await, books(&client).await), (Status::Cancelled, 2));
@@ -72,7 +72,7 @@ async fn declined_card_restocks_the_book() {
 }
 
 #[tokio::test]
-async fn deferred_payment_gets_one_reminder_only_if_unpaid() {
+async fn example_shop_sends_only_one_reminder_for_an_unpaid_order() {
     let (_cluster, client) = shop(Some(order(None, Status::Reserved))).await;
     charge(job(&client, 7)).await.unwrap().commit().await.unwrap();
     assert_eq!(status(&client).await, Status::Unpaid);
@@ -87,7 +87,7 @@ async fn deferred_payment_gets_one_reminder_only_if_unpaid() {
 }
 
 #[tokio::test]
-async fn nothing_is_shipped_without_an_address() {
+async fn example_shop_ships_an_order_only_if_it_has_an_address() {
     let (_cluster, client) = shop(Some(Order::new("book", Some("4711"), ""))).await;
     let refused = ship(job(&client, 7)).await.err().unwrap();
     assert_eq!(refused.to_string(), "there is no address");
@@ -102,7 +102,7 @@ async fn nothing_is_shipped_without_an_address() {
 }
 
 #[tokio::test]
-async fn nightly_report_counts_orders_shipped_before_its_scheduled_time() {
+async fn example_shop_nightly_report_counts_orders_shipped_before_its_scheduled_time() {
     let (_cluster, client) = shop(Some(order(Some("4711"), Status::Charged))).await;
     ship(job(&client, 7)).await.unwrap().commit().await.unwrap();
     let asked = |due: &str| {
@@ -118,7 +118,7 @@ async fn nightly_report_counts_orders_shipped_before_its_scheduled_time() {
 
 /// An answer is part of an acknowledgement, so the job's message has to be a real one.
 #[tokio::test]
-async fn price_request_gets_a_reply() {
+async fn example_shop_replies_to_a_price_request() {
     let (_cluster, client) = shop(None).await;
     let quotes = client.queue::<String>(QUOTES);
     let mut consumer = quotes.consumer().attach().await.unwrap();

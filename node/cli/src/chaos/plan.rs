@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn drawn_plan_reads_back_from_its_text() {
+    fn random_fault_plan_round_trips_through_its_text_format() {
         for seed in 0..100 {
             let plan = Plan::draw(seed, Kind::value_variants());
             assert_eq!(plan.to_string().parse(), Ok(plan));
@@ -151,14 +151,14 @@ mod tests {
     }
 
     #[test]
-    fn seven_consecutive_seeds_start_with_every_kind() {
+    fn seven_consecutive_seeds_cover_every_fault_kind_as_their_first_fault() {
         let all = Kind::value_variants();
         let first = Vec::from_iter((40..47).map(|seed| Plan::draw(seed, all).0[0].kind));
         assert!(all.iter().all(|kind| first.contains(kind)), "{first:?}");
     }
 
     #[test]
-    fn malformed_plan_is_refused_with_its_cause() {
+    fn parse_error_for_a_malformed_fault_plan_names_the_cause() {
         for (text, cause) in [
             ("kill", "the faults are kill-before-ack"),
             ("", "there is no fault"),

@@ -162,7 +162,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn failure_reports_confirmed_and_unknown_messages() {
+    fn publish_error_reports_confirmed_messages_and_those_with_an_unknown_outcome() {
         let mut report = Report::default();
         report.stored(1, Receipt { position: 7, duplicate: false });
         let no_leader = Error::NoLeader { waited: Duration::from_secs(30), answers: Vec::new() };

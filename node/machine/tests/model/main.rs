@@ -452,7 +452,7 @@ fn generated_command_sequences_cover_every_listed_edge_case() {
 }
 
 #[test]
-fn copy_that_waits_through_an_upgrade_gets_the_headers_of_the_new_version() {
+fn dead_letter_pending_during_an_upgrade_gets_the_headers_of_the_new_format_version() {
     use quorate_machine::command::{CreateQueue, Forward, OnFull, Publish, QueueSettings};
     use quorate_machine::message::{Header, Message};
 

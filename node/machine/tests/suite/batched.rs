@@ -187,7 +187,7 @@ fn bodies_of_batched_transactions_are_stored_without_copying_the_log_entry() {
 }
 
 #[test]
-fn rejected_transaction_publishes_nothing_and_spares_the_rest_of_the_batch() {
+fn rejected_transaction_publishes_nothing_and_does_not_affect_the_rest_of_the_batch() {
     let mut both = Both::new(Order::None);
     let replies = both
         .entry(&[step(1, leased(1)).into(), step(2, leased(1)).into(), step(3, leased(2)).into()])

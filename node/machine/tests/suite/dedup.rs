@@ -110,7 +110,7 @@ fn same_sequence_for_another_queue_is_not_treated_as_a_duplicate() {
 }
 
 #[test]
-fn only_idle_sessions_expire() {
+fn only_idle_producer_sessions_expire() {
     let (mut world, session) = world();
     world.open("idle");
     world.after(4000);

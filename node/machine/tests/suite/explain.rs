@@ -70,7 +70,7 @@ fn explain_command_reports_why_an_unordered_queue_is_not_delivering() {
 }
 
 #[test]
-fn explain_names_the_active_consumer_in_total_order() {
+fn explain_command_names_the_active_consumer_of_a_totally_ordered_queue() {
     let mut world = world(Order::Total, 0, OnExhausted::Unspecified);
     let (one, _two) = (named(&mut world, 1, 2), named(&mut world, 2, 2));
     world.publish(&["a", "b", "c"]);

@@ -93,7 +93,7 @@ fn small_fan_out_completes_within_a_single_log_entry() {
 }
 
 #[test]
-fn full_queue_in_a_large_fan_out_rejects_new_messages_until_its_pending_ones_arrive() {
+fn queue_that_was_full_during_a_large_fan_out_rejects_publishes_until_it_has_caught_up() {
     let world = &mut world(TRANSACTION_REACH_MAX);
     world.entry(vec![target("z", 1), bind("amq.fanout", "z", "")]);
     let done = sent(world, &["a", "b", "c"]);

@@ -322,7 +322,7 @@ fn a_refused_command_changes_no_row() {
 /// A state says the same whether it is asked or told; what would be carried out, or is a repeat, is not
 /// refused beforehand.
 #[test]
-fn command_rejected_before_proposal_gets_the_same_error_when_applied() {
+fn command_rejected_by_the_check_before_proposal_gets_the_same_error_if_applied() {
     let mut foreseen = 0;
     let strange = [
         Op::Purge(Purge { namespace: String::new(), name: "nowhere".into() }),

@@ -110,7 +110,7 @@ fn removing_a_rate_limit_delivers_throttled_messages_in_order_and_deletes_its_st
 }
 
 #[test]
-fn limit_per_tenant_is_refused_with_total_order() {
+fn per_tenant_limit_is_rejected_on_a_totally_ordered_queue() {
     let options = per_tenant(SubOptions { rate: 1, ..SubOptions::default() });
     let refused = World::with_queue(Order::Total).one(set_options("jobs", options));
     assert!(matches!(refused, Err(Refusal::Invalid { field: "limit_per", .. })), "{refused:?}");

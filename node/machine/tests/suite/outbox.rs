@@ -136,7 +136,7 @@ fn dead_letters_for_a_deleted_queue_arrive_once_it_is_recreated() {
 }
 
 #[test]
-fn pending_dead_letters_prevent_auto_delete_expiry_and_delete_if_empty_of_their_queue() {
+fn queue_with_pending_dead_letters_is_not_auto_deleted_expired_or_deleted_as_empty() {
     for (auto_delete, expires_ms) in [(true, 0), (false, 100)] {
         let Op::DeclareQueue(mut jobs) = declare("jobs", "late", &[]) else { unreachable!() };
         (jobs.options.auto_delete, jobs.options.expires_ms) = (auto_delete, expires_ms);
@@ -202,7 +202,7 @@ fn one_full_queue_in_a_fan_out_neither_delays_nor_duplicates_dead_letters_for_th
 }
 
 #[test]
-fn forwarding_stopped_by_deleting_its_owner_resumes_when_another_user_sets_the_rule() {
+fn forwarding_rule_of_a_deleted_user_resumes_when_another_user_sets_it_again() {
     let update = |forward| Op::UpdateSub(UpdateSub { queue: "jobs".into(), forward, ..UpdateSub::default() });
     let mut both = Both::with([target("dead", 9)]);
     ["old", "new"].into_iter().for_each(|name| both.set_user(name, true));
@@ -319,7 +319,7 @@ fn deleting_a_queue_forwards_pending_dead_letters_that_fit_the_target_and_drops_
 }
 
 #[test]
-fn dead_letters_of_a_deleted_rule_owner_stay_blocked_when_a_new_rule_names_another_queue() {
+fn pending_dead_letters_of_a_deleted_users_rule_do_not_follow_a_new_rule_to_another_queue() {
     let mut both = Both::with([target("dead", 9), target("other", 9)]);
     ["new", "old"].into_iter().for_each(|name| both.set_user(name, true));
     both.run_as("old", with_rule());

@@ -77,7 +77,7 @@ fn unroutable_dead_letters_keep_their_order_and_do_not_delay_routable_ones() {
 }
 
 #[test]
-fn dead_letters_keep_their_order_when_a_new_binding_names_another_header() {
+fn pending_dead_letters_keep_their_order_when_a_new_binding_matches_on_a_different_header() {
     let mut both = Both::with([target("lower", 9), target("pay", 9), jobs("amq.headers", &[])]);
     both.run(by_header("lower"));
     let send = |both: &mut Both, case, kind, body| {

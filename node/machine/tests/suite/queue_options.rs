@@ -106,7 +106,7 @@ fn low_priority_consumer_gets_messages_only_when_the_others_reach_their_prefetch
 }
 
 #[test]
-fn rejected_message_is_deleted_instead_of_parked_only_if_its_consumer_sets_discards() {
+fn rejected_message_is_deleted_instead_of_parked_only_if_the_consumer_opted_to_discard() {
     for (discards, left) in [(true, 0), (false, 1)] {
         let world = &mut world(QueueSettings::default(), QueueOptions::default());
         attach(world, 1, 1, (0, discards));

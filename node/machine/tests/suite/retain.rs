@@ -188,7 +188,7 @@ fn evicting_a_message_revokes_its_lease() {
 }
 
 #[test]
-fn latest_per_key_index_has_one_row_per_stored_key() {
+fn key_compaction_index_has_one_row_per_stored_key() {
     let mut world = create(Retain { latest_per_key: true, count: 50, ..NONE });
     for round in 0..300u32 {
         let keys: Vec<String> = (0..4).map(|at| format!("k{}", (round * 3 + at) % 40)).collect();

@@ -143,7 +143,7 @@ fn consumer_with_large_credit_does_not_starve_others() {
 }
 
 #[test]
-fn returned_messages_are_delivered_before_new_ones() {
+fn released_messages_are_redelivered_before_new_messages() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a", "b", "c", "d"]);
     let first = world.attach(1, 3);

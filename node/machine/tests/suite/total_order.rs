@@ -28,7 +28,7 @@ fn only_the_first_attached_consumer_is_active() {
 }
 
 #[test]
-fn retry_blocks_later_messages() {
+fn retried_message_blocks_later_messages_until_its_backoff_ends() {
     let mut world = five();
     world.attach(1, 10);
     let got = world.got();
@@ -61,7 +61,7 @@ fn released_message_is_redelivered_first() {
 }
 
 #[test]
-fn lease_expiry_revokes_later_leases() {
+fn lease_expiry_revokes_the_leases_of_later_messages() {
     let mut world = five();
     let session = world.attach(1, 2);
     let early = world.got();
@@ -79,7 +79,7 @@ fn lease_expiry_revokes_later_leases() {
 }
 
 #[test]
-fn extended_lease_survives_expiry_of_a_later_one() {
+fn extended_lease_stays_valid_when_the_lease_of_a_later_message_expires() {
     let mut world = five();
     let session = world.attach(1, 5);
     let got = world.got();

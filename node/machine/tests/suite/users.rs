@@ -29,7 +29,7 @@ fn outcomes(world: &mut World, commands: Vec<Command>) -> Vec<Option<Refusal>> {
 }
 
 #[test]
-fn command_is_rejected_if_its_user_changed_earlier_in_the_log() {
+fn command_is_rejected_if_its_user_was_modified_after_the_command_was_authorized() {
     let mut world = World::new();
     let create = |name: &str| Op::CreateQueue(CreateQueue { name: name.into(), ..CreateQueue::default() });
     let gone = Some(Refusal::AccessChanged);

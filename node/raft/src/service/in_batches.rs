@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn follower_defers_a_commit_index_update_only_if_another_will_follow() {
+    fn follower_defers_a_commit_index_update_only_if_another_update_will_follow() {
         let batches = &mut InBatches::default();
         assert!(!hears(batches, entry(5, 100), 4));
         assert!(hears(batches, Vec::new(), 5), "a notice");

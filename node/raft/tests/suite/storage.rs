@@ -152,7 +152,7 @@ async fn reading_purged_entries_for_replication_returns_none() {
 
 /// None of these entries can be decoded, so the search fails if it reads one.
 #[tokio::test]
-async fn last_entry_of_each_leader_is_found_without_log_reads() {
+async fn last_log_id_of_each_leader_is_found_without_reading_entries() {
     let (_guard, mut store, _) = OnDisk.build().await.expect("a store");
     let leaders = [(1, 1), (1, 1), (1, 1), (2, 1), (2, 3), (2, 3), (5, 2), (5, 2), (5, 2), (6, 2)];
     let ids: Vec<_> =

@@ -117,7 +117,7 @@ fn unresponsive_node_keeps_its_replicas_until_it_is_declared_lost() {
 }
 
 #[test]
-fn without_a_spare_node_a_replica_is_dropped_if_its_node_leaves_but_not_if_it_is_lost() {
+fn without_a_spare_node_a_leaving_node_loses_its_replicas_but_a_lost_node_keeps_them() {
     let mut cluster = Cluster::new(3, 0, 3, 2);
     cluster.set("n02", NodeView { is_lost: true, ..NodeView::default() });
     assert_eq!(cluster.settle(), []);
@@ -141,7 +141,7 @@ fn replica_move_is_reversed_if_its_target_node_is_lost() {
 }
 
 #[test]
-fn full_node_gets_no_replica_and_drained_node_no_leadership() {
+fn full_node_gets_no_replicas_and_drained_node_leads_no_shards() {
     let mut cluster = Cluster::new(3, 0, 3, 9);
     cluster.add_nodes(2, 0);
     cluster.set("n03", NodeView { free_bytes: 1 << 20, ..WELL });

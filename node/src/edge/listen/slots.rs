@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn new_connection_evicts_the_longest_idle_one() {
+    async fn new_connection_evicts_the_connection_that_has_been_idle_longest() {
         let slots = Slots::new("tests", 3);
         let used = slots.take().expect("a slot");
         let call = used.call();

@@ -58,7 +58,7 @@ fn consumer_stream_stays_open_if_its_own_attach_event_arrives_late() {
 }
 
 #[test]
-fn newer_attach_replaces_an_older_stream_but_not_vice_versa() {
+fn stream_of_a_newer_consumer_attach_replaces_the_older_stream_but_not_vice_versa() {
     let hub = Hub::default();
     let mut first = hub.open(1, 1, TIMEOUT);
     hub.tell(attached(1, 2), true);

@@ -118,7 +118,7 @@ async fn sizes_after_purges(volume_bytes: u64) -> Vec<u64> {
 }
 
 #[test]
-fn file_sizes_are_stable_after_the_first_purge_given_ample_space() {
+fn total_log_file_size_is_stable_after_the_first_purge_if_the_disk_has_ample_space() {
     runtime().block_on(async {
         assert_eq!(sizes_after_purges(1 << 40).await, [20; 5]);
         assert!(sizes_after_purges(8 * MIB).await[0] < 20);

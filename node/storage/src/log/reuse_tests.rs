@@ -100,7 +100,7 @@ fn first_batch_is_erased_before_a_segment_is_reused() {
 }
 
 #[test]
-fn small_free_segments_are_replaced_to_fit_a_large_batch() {
+fn small_free_segments_are_replaced_by_a_larger_segment_to_fit_a_large_batch() {
     let tmp = tempfile::tempdir().unwrap();
     let short = |number| {
         Arc::new(segment::Segment::create(tmp.path(), number, SEGMENT_BYTES, &OpenFiles::default()).unwrap())

@@ -171,7 +171,7 @@ fn abandoned_or_superseded_incoming_snapshot_is_cleaned_up() {
 
 /// Seed 39400048 of 60 s: a follower with a slow disk gave Raft a snapshot that another one had replaced.
 #[test]
-fn new_snapshot_is_refused_while_one_awaits_installation() {
+fn incoming_snapshot_is_rejected_while_another_snapshot_awaits_installation() {
     runtime().block_on(async {
         let (from, to) = (Node::of(3), Node::new(3, StateOptions::default(), &runner(false)));
         let (replaced, ..) = arrived(&from.state, &to.state).await;

@@ -20,7 +20,7 @@ async fn an_idle_consumer_learns_that_its_subscription_was_deleted() -> Outcome 
 }
 
 #[tokio::test]
-async fn an_auto_acknowledging_consumer_detaches_with_unread_messages() -> Outcome {
+async fn auto_ack_consumer_can_detach_while_it_has_unread_messages() -> Outcome {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
     client.queues().create("q", SubscriptionSettings { auto_ack: true, ..Default::default() }).await?;

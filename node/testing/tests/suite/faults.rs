@@ -37,7 +37,7 @@ async fn killed_leader_is_replaced_and_rejoins_with_its_data() {
 }
 
 #[tokio::test]
-async fn single_node_restarts_at_once_and_keeps_its_advanced_clock() {
+async fn killed_single_node_restarts_immediately_and_keeps_the_advanced_test_clock() {
     let cluster = TestCluster::start().await;
     publish(&cluster.client(), 1).await;
     let (before, day) = (cluster.now(), Duration::from_secs(24 * 3600));

@@ -32,7 +32,7 @@ async fn reserve(job: Job<Order>) -> Handled {
 }
 
 #[tokio::test]
-async fn order_without_items_is_parked() {
+async fn example_handler_parks_an_order_without_items() {
     let client = Client::builder().build().unwrap(); // it connects when it is asked for something
     let mut delivery = Delivery::by_hand(Message::new(Order { id: 7, items: 0 }).key("customer-3"));
     delivery.attempt = 2;
@@ -41,7 +41,7 @@ async fn order_without_items_is_parked() {
 }
 
 #[tokio::test]
-async fn a_reservation_is_released_after_a_day() {
+async fn example_handler_releases_a_stock_reservation_after_a_day() {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
     set_up(&client).await.unwrap();

@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn returned_message_must_be_redelivered_first() {
+    fn detects_a_later_message_of_a_key_overtaking_a_requeued_message() {
         for (answer, found) in [(Answer::Done, 1), (Answer::Unknown("…".into()), 0)] {
             let mut story = story();
             story.settled(5, 1, 1, How::Retry(None), answer);

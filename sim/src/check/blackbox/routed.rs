@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn reported_last_position_must_include_publishes_through_exchanges() {
+    fn reported_last_queue_position_must_include_messages_published_through_exchanges() {
         assert_eq!(accepted_last_positions(|| confirmed(&[("q", 1), ("q", 2)])), [2]);
     }
 
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_or_decreasing_position_is_reported() {
+    fn detects_a_repeated_or_decreasing_message_position() {
         for second in [1, 2] {
             assert_eq!(confirmed(&[("q", 2), ("q", second)]).found(check).len(), 1);
         }

@@ -1,5 +1,5 @@
-//! Checks the response to each read. It names the log index at which it was served, and must match a
-//! reference model of the state machine at that index.
+//! Checks the response to each read. A response includes the log index at which the read was served, and must
+//! match a reference model of the state machine at that index.
 
 use std::time::{Duration, UNIX_EPOCH};
 

@@ -1,6 +1,6 @@
 //! Continuously checks the invariants of a sharded cluster. For example, each shard's copy of the cluster
 //! metadata never reverts to an older revision, member IDs are never reused, and a node deletes its replica
-//! only after it has left that Raft group.
+//! only after the node has left that Raft group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Pauses a node's network and disk I/O, then resumes it.
 //!
-//! Unlike with SIGSTOP, its timers keep running, so it may step down or start an election while paused.
+//! Unlike with SIGSTOP, the timers keep running, so the node may step down or start an election while paused.
 //! Messages that it sends during the pause are delivered when it resumes.
 
 use super::Site;

@@ -1,8 +1,8 @@
 //! A simulated producer that publishes bursts of messages in a session, which the server uses to deduplicate
 //! them.
 //!
-//! It reopens the session after errors, after crashes and at random. The server then reports the last
-//! sequence number it stored, from which the producer decides which unconfirmed messages to resend.
+//! The producer reopens the session after errors, after crashes and at random. The server then reports the
+//! last sequence number it stored, from which the producer decides which unconfirmed messages to resend.
 
 use std::cell::RefCell;
 use std::rc::Rc;

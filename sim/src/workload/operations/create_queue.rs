@@ -1,4 +1,4 @@
-//! Creates a queue. The call is recorded with the queue's name and settings, so that it can be matched to its
+//! Creates a queue. The call is recorded with the queue's name and settings, so that the checks can find its
 //! Raft log entry. If several clients send the same request, only the first creates the queue.
 
 use std::time::Duration;

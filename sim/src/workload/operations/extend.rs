@@ -1,5 +1,5 @@
 //! Extends a consumer's lease (visibility timeout) on a message, possibly more than once. The call is
-//! recorded with the queue, message offset and lease number, so that it can be matched to its Raft log entry.
+//! recorded with the queue, message offset and lease number, so that the checks can find its Raft log entry.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! Opens a producer session, which the server uses to deduplicate publishes. The call is recorded with the
-//! session's name, so that it can be matched to its Raft log entry. A randomly generated name is predicted.
+//! session's name, so that the checks can find its Raft log entry. A randomly generated name is predicted.
 
 use std::time::Duration;
 

@@ -144,7 +144,7 @@ fn resolved(selection: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn the_simulator_and_the_tests_resolve_the_same_features() {
+fn simulator_and_workspace_tests_enable_the_same_cargo_features() {
     let edges = "--edges no-build,no-proc-macro";
     let product = resolved(&format!("--workspace --exclude xtask {edges}"));
     let package = |line: &str| line.split(' ').take(2).collect::<Vec<_>>().join(" ");

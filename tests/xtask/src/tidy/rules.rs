@@ -142,7 +142,7 @@ fn site_prefix(path: &str) -> String {
 }
 
 #[test]
-fn buggify_hooks_have_unique_names_that_match_their_file() {
+fn fault_injection_hooks_have_unique_names_that_match_their_file() {
     let mut seen = BTreeSet::new();
     let mut broken = Vec::new();
     for (path, site) in sites() {

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_that_do_not_read_leave_memory_for_those_that_do() {
+    fn stalled_connections_leave_delivery_memory_for_other_connections() {
         let budgets = Budgets::default();
         let fill = |memory: Memory| -> Vec<_> {
             std::iter::from_fn(|| memory.has_room(false).then(|| memory.charge(KEEPS_UP_BYTES))).collect()

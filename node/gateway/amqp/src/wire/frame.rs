@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_frame_is_refused_before_it_arrives() {
+    fn oversized_frame_is_rejected_from_its_header_alone() {
         let mut head = BytesMut::from(&[3, 0, 1, 255, 255, 255, 255][..]);
         assert_eq!(decode(&mut head, 4096).unwrap_err().code, FRAME_ERROR);
     }

@@ -73,7 +73,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn records_keep_nulls_repeated_headers_and_times_through_every_codec(
+    fn records_keep_nulls_repeated_headers_and_timestamps_with_every_compression_codec(
         all in collection::vec(
             (
                 option::of(collection::vec(any::<u8>(), 0..3)),
@@ -113,7 +113,7 @@ proptest! {
 }
 
 #[test]
-fn highly_compressed_batch_is_refused_and_uses_up_the_budget_of_its_request() {
+fn decompression_bomb_is_rejected_and_exhausts_the_decompression_budget_of_its_request() {
     let batch = batch_of(&[Vec::new()]);
     for (codec, bomb) in compressed(&vec![0; 100_000]) {
         let (bomb, mut budget) = (with_records(&batch, codec, &bomb), 99_999);
@@ -137,7 +137,7 @@ fn damaged_batch_is_refused() {
 }
 
 #[test]
-fn gap_at_the_end_gets_a_marker_and_a_wide_gap_starts_a_new_batch() {
+fn trailing_offset_gap_gets_a_control_record_and_a_huge_offset_gap_starts_a_new_batch() {
     let mut writer = Writer::default();
     [3, 5, 1 << 40].into_iter().for_each(|offset| writer.push(offset, 7, &[]));
     writer.skip_to(0, (1 << 40) + 10);

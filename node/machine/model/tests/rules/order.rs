@@ -57,7 +57,7 @@ fn messages_for_keys_a_consumer_already_holds_are_delivered_before_other_keys() 
 }
 
 #[test]
-fn retry_revokes_later_leases_of_its_key_only() {
+fn retry_revokes_the_leases_of_later_messages_only_if_they_have_the_same_key() {
     let mut world = World::new(key(3));
     world.publish(&keyed("abaab-"));
     let one = world.attach("", 1, 9);
@@ -72,7 +72,7 @@ fn retry_revokes_later_leases_of_its_key_only() {
 }
 
 #[test]
-fn parking_or_discarding_a_message_does_not_revoke_later_leases() {
+fn parking_or_discarding_a_message_does_not_revoke_the_leases_of_later_messages() {
     let mut world = World::new(exhausting(Order::Key, 1, OnExhausted::Park));
     world.publish(&keyed("--"));
     let one = world.attach("", 1, 9);

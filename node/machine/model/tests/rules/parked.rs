@@ -38,7 +38,7 @@ fn only_the_last_eight_failure_reasons_are_kept() {
 }
 
 #[test]
-fn dead_lettering_a_whole_key_takes_its_later_messages_but_not_earlier_leased_ones() {
+fn dead_lettering_a_key_includes_its_later_messages_but_not_earlier_leased_messages() {
     let mut world = World::new(parking_keys(1));
     world.publish(&keyed("aaab"));
     let one = world.attach("", 1, 9);
@@ -100,7 +100,7 @@ fn new_messages_of_a_dead_lettered_key_are_dead_lettered_even_if_no_old_ones_rem
 }
 
 #[test]
-fn removing_a_parked_message_unblocks_later_ones() {
+fn removing_a_parked_message_unblocks_later_messages() {
     for (order, on_exhausted, before, after) in [
         (Order::Key, OnExhausted::ParkKey, "ppp1", ".111"),
         (Order::Total, OnExhausted::Block, "prrr", ".111"),

@@ -78,7 +78,7 @@ fn strictest_retention_limit_applies() {
 }
 
 #[test]
-fn latest_per_key_drops_superseded_messages_immediately() {
+fn key_compaction_drops_superseded_messages_immediately() {
     let mut world = world(Retain { latest_per_key: true, ..NONE });
     world.publish(&keyed("aba"));
     assert_eq!((stored(&world), world.states("default")), (vec![1, 2, 3], ".rr".into()));

@@ -83,7 +83,7 @@ fn backoff_doubles_up_to_the_maximum_and_jitter_shortens_it() {
 }
 
 #[test]
-fn bad_failure_reason_index_fails_its_range_and_oversized_reason_fails_the_whole_request() {
+fn bad_failure_reason_index_fails_only_its_messages_but_oversized_reason_fails_the_request() {
     let mut world = World::new(settings(Order::None));
     world.publish(&keyed("---"));
     let consumer = world.attach("", 1, 9);

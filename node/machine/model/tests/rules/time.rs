@@ -41,7 +41,7 @@ fn message_past_its_ttl_is_not_removed_until_its_lease_ends() {
 }
 
 #[test]
-fn retrying_a_message_past_its_ttl_does_not_revoke_later_leases() {
+fn retrying_a_message_past_its_ttl_does_not_revoke_the_leases_of_later_messages() {
     let mut world = World::new(settings(Order::Total));
     world.publish(&[expiring(50), expiring(50), expiring(0)]);
     let one = world.attach("", 1, 9);
@@ -128,7 +128,7 @@ fn delayed_message_can_be_rescheduled_or_cancelled() {
 }
 
 #[test]
-fn lease_expiry_counts_an_attempt_and_revokes_later_leases_of_the_key() {
+fn lease_expiry_counts_an_attempt_and_revokes_the_leases_of_later_messages_with_that_key() {
     let settings = Settings { per_key_inflight: 9, ..settings(Order::Key) };
     let mut world = World::new(settings);
     let one = world.attach("", 1, 9);

@@ -37,7 +37,7 @@ fn recreated_log_starts_at_offset_0_and_leaves_no_rows_behind() {
 }
 
 #[test]
-fn sequence_wraps_and_an_idle_producer_is_forgotten() {
+fn producer_sequence_number_wraps_around_and_idle_producer_state_expires() {
     let mut world = World::with_log(LogSettings::default());
     let (two, at) =
         ([record("a", "1"), record("a", "2")], |first| Some(Sequence { first, ..Sequence::default() }));
@@ -71,7 +71,7 @@ fn compaction_frees_the_bytes_of_replaced_messages_in_a_batch_that_is_partly_kep
 }
 
 #[test]
-fn retention_and_trimming_move_the_start_but_keep_what_a_subscription_has() {
+fn retention_and_trimming_advance_the_log_start_offset_but_keep_unconsumed_messages() {
     let mut world = World::with_log(LogSettings { retention_ms: 5000, ..LogSettings::default() });
     world.append(&[record("a", "1"), record("b", "2")], None);
     world.pass(5000);
@@ -96,7 +96,7 @@ fn retention_and_trimming_move_the_start_but_keep_what_a_subscription_has() {
 }
 
 #[test]
-fn time_lookup_finds_the_first_batch_with_a_late_enough_event_time() {
+fn offset_lookup_by_time_finds_the_first_batch_at_or_after_the_timestamp() {
     let mut world = World::with_log(LogSettings::default());
     for time_ms in [100, 300, 200, 400] {
         world.ok(Append { time_ms: Some(time_ms), ..append(&[record("a", "1")], None) });
@@ -107,7 +107,7 @@ fn time_lookup_finds_the_first_batch_with_a_late_enough_event_time() {
 }
 
 #[test]
-fn late_marks_neither_reopen_a_transaction_nor_decide_the_next_one() {
+fn late_transaction_markers_neither_reopen_their_transaction_nor_end_the_next_transaction() {
     let mut world = World::with_log(LogSettings::default());
     let batch = |first| Some(Sequence { first, is_transactional: true, ..Sequence::default() });
     world.ok(mark(0, 0, 1, Marker::Abort));

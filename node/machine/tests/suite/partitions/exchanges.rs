@@ -46,7 +46,7 @@ fn full_queue_bound_to_an_exchange_does_not_delay_messages_for_other_queues() {
 }
 
 #[test]
-fn unroutable_message_fails_its_transaction_or_is_reported_if_tolerated() {
+fn unroutable_message_fails_its_transaction_unless_the_caller_opts_to_have_it_reported() {
     let cluster = &mut with_two_queues();
     let mut command =
         cluster.routed(1, &[&[direct("large", "a")], &[direct("lost", "b"), direct("both", "c")]]);
@@ -126,7 +126,7 @@ fn large_body_fanned_out_across_partitions_arrives_intact_in_every_queue() {
 }
 
 #[test]
-fn routed_copy_does_not_enter_a_later_queue_of_the_same_name() {
+fn in_transit_message_from_an_exchange_does_not_enter_a_recreated_queue() {
     let cluster = &mut with_two_queues();
     cluster.ok(1, cluster.routed(1, &[&[direct("both", "a")]]));
     cluster.ok(0, delete("small"));
@@ -138,7 +138,7 @@ fn routed_copy_does_not_enter_a_later_queue_of_the_same_name() {
 }
 
 #[test]
-fn relayed_message_larger_than_the_byte_limit_does_not_block_its_outbox() {
+fn cross_partition_message_over_the_target_queue_byte_limit_is_still_delivered() {
     let large = "x".repeat(200);
     for (on_full, partitions) in [(OnFull::Reject, 0), (OnFull::DropOldest, 0), (OnFull::Reject, 2)] {
         let queue = QueueSettings { max_bytes: 150, on_full: on_full.into(), ..QueueSettings::default() };
@@ -156,7 +156,7 @@ fn relayed_message_larger_than_the_byte_limit_does_not_block_its_outbox() {
 }
 
 #[test]
-fn reply_to_a_wide_fan_out_names_the_copies_in_transit() {
+fn response_to_a_large_fan_out_reports_that_messages_are_still_in_transit() {
     let cluster = &mut Cluster::with([partitioned(plain("zz"), 2), bind("amq.direct", "zz", "all")]);
     cluster.world(0).unchecked = true;
     for nth in 0..600 {
@@ -172,7 +172,7 @@ fn reply_to_a_wide_fan_out_names_the_copies_in_transit() {
 }
 
 #[test]
-fn transaction_with_more_relays_than_an_entry_holds_is_refused_for_good() {
+fn transaction_with_too_many_cross_partition_sends_for_one_log_entry_is_rejected() {
     let (mut world, count) = (World::new(), 64);
     world.unchecked = true;
     let names = Vec::from_iter((0..ENTRY_PARCELS_MAX / 63 + 2).map(|nth| format!("q{nth}")));
@@ -185,7 +185,7 @@ fn transaction_with_more_relays_than_an_entry_holds_is_refused_for_good() {
 }
 
 #[test]
-fn routed_copy_that_is_sent_to_the_wrong_shard_is_refused_and_not_discarded() {
+fn in_transit_message_sent_to_the_wrong_shard_is_rejected_instead_of_discarded() {
     let cluster = &mut with_two_queues();
     cluster.ok(1, cluster.routed(1, &[&[direct("large", "a")]]));
     let relay = Relay { namespace: "elsewhere@0".into(), ..cluster.relay_of((1, 0), Cargo::Unplaced) };

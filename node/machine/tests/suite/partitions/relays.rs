@@ -124,7 +124,7 @@ fn full_outbox_for_one_partition_rejects_only_publishes_that_involve_that_partit
 }
 
 #[test]
-fn queue_updates_are_rejected_while_too_many_have_not_reached_another_partition() {
+fn queue_updates_are_rejected_while_too_many_earlier_updates_are_still_propagating() {
     let cluster = &mut with_jobs();
     cluster.world(0).unchecked = true;
     (1..=DEFINITIONS_IN_TRANSIT_MAX).for_each(|limit| drop(cluster.ok(0, set_limit("jobs", limit))));
@@ -210,7 +210,7 @@ fn restored_partition_adopts_the_immutable_settings_of_a_queue_recreated_since_t
 }
 
 #[test]
-fn restoring_partition_0_to_an_earlier_queue_keeps_the_messages_of_other_partitions() {
+fn restoring_partition_0_to_before_a_queue_was_recreated_keeps_other_partitions_messages() {
     let create = |latest_per_key| {
         let retain = Retain { latest_per_key, ..Retain::default() };
         let settings = Settings { order: Order::Key.into(), ..Settings::default() };
@@ -235,7 +235,7 @@ fn restoring_partition_0_to_an_earlier_queue_keeps_the_messages_of_other_partiti
 }
 
 #[test]
-fn subscription_update_accepted_by_partition_0_also_applies_to_a_busy_partition() {
+fn subscription_update_on_partition_0_also_applies_to_a_partition_with_leased_messages() {
     let cluster = &mut with_jobs();
     cluster.ok(1, publish(&bound(1), "jobs", &assigned(1, "abc")));
     cluster.ok(1, attach(&bound(1), "jobs", 1));

@@ -84,7 +84,7 @@ fn restored_partition_0_regains_newer_subscriptions_settings_and_partitions() {
 }
 
 #[test]
-fn creating_a_queue_that_partition_0_has_lost_keeps_the_other_partitions_whole() {
+fn recreating_a_queue_lost_in_a_partition_0_restore_keeps_the_other_partitions_data() {
     let keyed = Settings { order: Order::Key.into(), ..Settings::default() };
     let (none, retain) = (QueueSettings::default(), Retain { latest_per_key: true, ..Retain::default() });
     let all = [
@@ -116,7 +116,7 @@ fn creating_a_queue_that_partition_0_has_lost_keeps_the_other_partitions_whole()
 }
 
 #[test]
-fn change_after_a_restore_of_partition_0_reinstates_no_other_setting() {
+fn updating_a_setting_after_a_partition_0_restore_does_not_roll_back_other_settings() {
     let dropping = QueueSettings { max_length: 1, on_full: OnFull::DropOldest.into(), ..Default::default() };
     let lagging = Settings { max_lag: 1, on_lag: OnFull::DropOldest.into(), ..Settings::default() };
     let update = |queue| UpdateQueue { name: "jobs".into(), queue, ..UpdateQueue::default() };
@@ -139,7 +139,7 @@ fn change_after_a_restore_of_partition_0_reinstates_no_other_setting() {
 }
 
 #[test]
-fn deleting_a_queue_after_partition_0_is_restored_deletes_it_in_newer_partitions() {
+fn deleting_a_queue_after_a_partition_0_restore_deletes_it_in_every_partition() {
     let cluster = &mut Cluster::with([partitioned(plain("jobs"), 4)]);
     let backup = cluster.store(0).clone();
     cluster.define(subscribe("audit"));
@@ -203,7 +203,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn changes_before_and_after_restores_of_partition_0_keep_every_backlog_and_converge(
+    fn random_updates_around_partition_0_restores_converge_and_lose_no_backlog(
         saved in steps(),
         rounds in collection::vec((steps(), steps()), 1..3),
     ) {

@@ -303,7 +303,7 @@ fn transaction_cannot_combine_kv_keys_and_a_lease_if_their_partition_counts_diff
 }
 
 #[test]
-fn kv_partition_count_comes_from_the_first_queue_until_a_queue_is_repartitioned() {
+fn kv_store_uses_the_partition_count_of_the_first_queue_until_a_repartition_remaps_keys() {
     let cluster = &mut Cluster::with([
         partitioned(plain("a"), 2),
         partitioned(plain("b"), 2),

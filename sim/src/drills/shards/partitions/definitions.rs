@@ -1,5 +1,5 @@
 //! Tests publishing to a partitioned queue while its configuration is still spreading from partition 0 to the
-//! other partitions. It repeatedly creates a queue, adds a subscription, and deletes a queue that has
+//! other partitions. The test repeatedly creates a queue, adds a subscription, and deletes a queue that has
 //! messages in transit between partitions.
 
 use std::cell::{Cell, RefCell};
