@@ -109,10 +109,14 @@ def protocols(served):
 
 
 @pytest.mark.parametrize("kind", ["topic", "queue"])
-def test_each_protocol_reads_what_each_has_written(served, protocols, kind):
+def test_each_protocol_reads_what_each_has_written(served, protocols, kind, tmp_path):
     cluster, queue = served[0], unique()
     if kind == "topic":
         cluster.cli("sub", "create", create(cluster.bootstrap, name=queue), "default")
+        # An AMQP message has a key only if its queue says where that is.
+        queues = {queue: {"kafka-topic": True, "options": {"key-header": "x-quorate-key"}}}
+        (tmp_path / "key.json").write_text(json.dumps({"namespaces": {"default": {"queues": queues}}}))
+        cluster.cli("import", tmp_path / "key.json")
     else:
         protocols["amqp"].channel.queue_declare(
             queue, durable=True, arguments={"x-quorate-key": "header:x-quorate-key"}
@@ -121,11 +125,10 @@ def test_each_protocol_reads_what_each_has_written(served, protocols, kind):
     for name, writer in protocols.items():
         key, body = f"{name}-ключ", name.encode() + bytes(range(256))
         writer.write(queue, key, body)
-        # An AMQP message has a key only if the declaration of its queue says where it is.
-        expected.append((None if (name, kind) == ("amqp", "topic") else key, HEADERS, body))
+        expected.append((key, HEADERS, body))
     for name, reader in protocols.items():
         for (key, headers, body), sent in zip(reader.read(queue), expected, strict=True):
-            assert (sent[0] and key, {it: headers.get(it) for it in HEADERS}, body) == sent, name
+            assert (key, {it: headers.get(it) for it in HEADERS}, body) == sent, name
 
 
 def test_other_protocols_see_a_null_value_as_empty(served, protocols):
