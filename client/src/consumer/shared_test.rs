@@ -43,7 +43,7 @@ fn reconnect_redelivers_only_messages_the_application_no_longer_holds() {
 }
 
 #[test]
-fn revoked_messages_are_not_delivered() {
+fn buffered_messages_whose_leases_are_revoked_are_not_delivered() {
     let shared = shared();
     push(&shared, vec![delivery(1, 10), delivery(2, 11), delivery(3, 12)]);
     shared.revoke(&v1::Revoked { first_position: 2, count: 2, first_token: 11 });

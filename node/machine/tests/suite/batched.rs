@@ -197,7 +197,7 @@ fn rejected_transaction_publishes_nothing_and_does_not_affect_the_rest_of_the_ba
 }
 
 #[test]
-fn retried_transaction_is_deduplicated_across_format_versions_and_sizes() {
+fn small_and_large_transactions_are_deduplicated_when_retried_in_another_log_format() {
     let large = |seq| {
         let put = (0..200).map(|at| Put { key: format!("k{at}"), ..Put::default() }).collect();
         Op::from(Transact { put, publish: vec![to("next", [String::new()]); 16], ..step(seq, leased(3)) })

@@ -8,7 +8,7 @@ use quorate_machine::read::{held, lease_messages, lease_part};
 /// A stream that registers and then looks at the state must learn of every lease exactly once: from the look,
 /// or from the news of a later entry.
 #[test]
-fn consumer_learns_of_each_lease_from_either_a_state_read_or_a_later_event() {
+fn lease_tokens_tell_a_new_consumer_stream_which_leases_it_has_already_seen() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a", "b", "c"]);
     let session = world.attach(1, 3);

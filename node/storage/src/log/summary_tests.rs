@@ -158,7 +158,7 @@ fn count_with_flips(dir: &Path, flips: &[usize]) -> Result<usize, Error> {
 }
 
 #[test]
-fn startup_scans_only_batches_written_after_the_segments_last_partial_index() {
+fn startup_scans_only_the_log_batches_that_are_not_indexed_yet() {
     let tmp = tempfile::tempdir().unwrap();
     write_long(tmp.path(), 0..20);
     let batch_of = |index: usize| (index + 1) * BLOCK as usize;

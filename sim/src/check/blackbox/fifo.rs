@@ -1,8 +1,8 @@
 //! Checks that messages get their first delivery in queue order. The `keys` module covers queues ordered by
 //! key.
 //!
-//! Some deliveries never reach a client, but a queue numbers all of them consecutively with lease tokens. The
-//! check fails if a delivery skips more messages than the gaps in the tokens before it can explain.
+//! Some deliveries never reach a client, but a queue numbers all of them consecutively with lease tokens. So
+//! a delivery may skip at most as many messages as there are missing tokens.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,7 @@
 //! Checks that the positions (offsets) of a queue's messages have no gaps and follow publish order.
 //!
 //! Order must hold within one producer's session, and between any two publishes that do not overlap in time.
-//! For a resent message, the first send is the earliest time it can have been stored, and the last send
-//! determines its order within the session.
+//! A resent message counts as starting with its first send. Its last send gives its place in the session.
 
 use std::collections::{BTreeMap, BTreeSet};
 
