@@ -297,6 +297,7 @@ const MISTAKES: &[(&[&str], i32, &[&str])] = &[
         2,
         &["1 consumers cannot drain 2 queues", "--consumers"],
     ),
+    (&["bench", "publish", "--body", "json", "--size", "30"], 2, &["a JSON body has at least", "--size"]),
     (&["serve", "--name", "n1"], 2, &["data-dir: is required", "--data-dir", "QUORATE_DATA_DIR"]),
     (
         &["serve", "--name", "n1", "--data-dir", "/proc/nothing", "--bootstrap", "n1=127.0.0.1:1"],

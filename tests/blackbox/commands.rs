@@ -326,6 +326,7 @@ fn bench_command_reports_verified_results_and_deletes_its_queues() {
     for (work, flags, times) in [
         ("publish", &[][..], &["confirm_us"][..]),
         ("pipeline", &consumers, &["confirm_us", "end_to_end_us"]),
+        ("pipeline", &["--consumers", "2", "--body", "json"], &["confirm_us", "end_to_end_us"]),
         ("receive", &backlog, &[]),
     ] {
         let report = cluster.json(&[&["bench", work], &load[..], flags].concat());

@@ -29,6 +29,11 @@ pub trait Producer: Send + 'static {
     /// Future that resolves when the broker has confirmed the message.
     type Confirm: Future<Output = Result<(), Self::Error>> + Send + Unpin + 'static;
 
+    /// Makes the next body. By default it is random.
+    fn body(&self, payload: crate::Payload, size: usize) -> Bytes {
+        payload.encode(size)
+    }
+
     /// Sends a message without waiting for its confirmation. Not called again after an error.
     fn send(&mut self, body: Bytes) -> impl Future<Output = Result<Self::Confirm, Self::Error>> + Send;
 

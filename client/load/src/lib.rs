@@ -9,6 +9,7 @@ mod alarm;
 mod broker;
 mod consume;
 mod flow;
+mod orders;
 mod payload;
 mod phase;
 mod produce;
@@ -17,6 +18,7 @@ mod tracker;
 
 pub use broker::{Broker, Consumer, Producer};
 pub use flow::{Backlog, Outcome, Run};
+pub use orders::{ORDER_BYTES_MIN, Orders};
 pub use payload::{BYTES_MIN, Payload};
 pub use phase::{Clock, Load};
 pub use tally::{Percentiles, Tally};

@@ -8,17 +8,33 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 /// Minimum body size: the producer, sequence number and send time.
 pub const BYTES_MIN: usize = 20;
 
-/// What bodies are filled with: something that no transport compresses to nothing. Each begins elsewhere in
-/// it, so that neighbours are not alike.
+/// Bodies are taken in turn from a pool of this size. It is larger than the window of a fast compressor, which
+/// therefore finds no repetition in a batch.
+pub(crate) const POOL_BYTES: usize = 4 << 20;
+
 static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {
-    let mut state = 0x9e37_79b9_7f4a_7c15_u64;
-    let words = std::iter::repeat_with(move || {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        state.to_le_bytes()
-    });
-    words.take(NOISE_BYTES / 8).flatten().collect()
+    let (mut pool, mut noise) = (vec![0; POOL_BYTES], Noise::default());
+    pool.chunks_exact_mut(8).for_each(|word| word.copy_from_slice(&noise.next().to_le_bytes()));
+    pool
 });
-const NOISE_BYTES: usize = 64 * 1024;
+
+/// Fills the pool, which would otherwise delay the first message of a run.
+pub(crate) fn prepare() {
+    LazyLock::force(&NOISE);
+}
+
+/// SplitMix64 with a fixed seed, so that all runs send the same data.
+#[derive(Default)]
+pub(crate) struct Noise(u64);
+
+impl Noise {
+    pub(crate) fn next(&mut self) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        mixed ^ (mixed >> 31)
+    }
+}
 
 /// The header at the start of a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,13 +48,11 @@ pub struct Payload {
 }
 
 impl Payload {
-    /// Encodes a body of `size` bytes, or [`BYTES_MIN`] if that is larger.
+    /// Encodes an incompressible body of `size` bytes, or [`BYTES_MIN`] if that is larger.
     pub fn encode(self, size: usize) -> Bytes {
         let mut body = BytesMut::with_capacity(size);
-        body.put_u32_le(self.producer);
-        body.put_u64_le(self.seq);
-        body.put_u64_le(u64::try_from(self.sent.as_nanos()).unwrap_or(u64::MAX));
-        let begin = (u64::from(self.producer) * 4099 + self.seq * 61) as usize % NOISE_BYTES;
+        body.put_slice(&self.header());
+        let begin = self.place(POOL_BYTES.div_ceil(size.max(1))) * size;
         let (mut rest, mut left) = (&NOISE[begin..], size.saturating_sub(body.len()));
         while left > 0 {
             let part = &rest[..left.min(rest.len())];
@@ -49,8 +63,24 @@ impl Payload {
         body.freeze()
     }
 
-    /// Decodes the header; `None` if the body is too short.
+    pub(crate) fn header(self) -> [u8; BYTES_MIN] {
+        let mut header = [0; BYTES_MIN];
+        let mut rest = &mut header[..];
+        rest.put_u32_le(self.producer);
+        rest.put_u64_le(self.seq);
+        rest.put_u64_le(u64::try_from(self.sent.as_nanos()).unwrap_or(u64::MAX));
+        header
+    }
+
+    /// Which of `count` pooled bodies it gets. Each producer starts elsewhere.
+    pub(crate) fn place(self, count: usize) -> usize {
+        (Noise(self.producer.into()).next().wrapping_add(self.seq) % count as u64) as usize
+    }
+
+    /// Decodes the header of a random or a JSON body; `None` if the body is too short.
     pub fn decode(body: &[u8]) -> Option<Self> {
+        let of_json = crate::orders::header(body);
+        let body = of_json.as_ref().map_or(body, |header| header);
         let (producer, rest) = body.split_first_chunk::<4>()?;
         let (seq, rest) = rest.split_first_chunk::<8>()?;
         let (nanos, _) = rest.split_first_chunk::<8>()?;
@@ -75,5 +105,14 @@ mod tests {
             assert_eq!(Payload::decode(&body), Some(payload));
         }
         assert_eq!(Payload::decode(&[0; BYTES_MIN - 1]), None);
+    }
+
+    #[test]
+    fn consecutive_random_bodies_share_no_bytes_that_a_compressor_could_use() {
+        let mut seen = std::collections::BTreeSet::new();
+        for seq in 0..100 {
+            let body = Payload { producer: 0, seq, sent: Duration::ZERO }.encode(1024);
+            assert!(body[BYTES_MIN..].windows(8).all(|window| seen.insert(window.to_vec())));
+        }
     }
 }

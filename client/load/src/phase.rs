@@ -49,6 +49,7 @@ pub struct Clock {
 impl Clock {
     /// Of a load that ends with its time.
     pub(crate) fn timed(load: &Load) -> Self {
+        crate::payload::prepare();
         let start = Instant::now();
         let from = start + load.warmup;
         Self { start, from, to: from + load.measured }
@@ -56,6 +57,7 @@ impl Clock {
 
     /// Of a load that ends when it is done.
     pub(crate) fn open_end() -> Self {
+        crate::payload::prepare();
         let start = Instant::now();
         Self { start, from: start, to: start + FOR_EVER }
     }

@@ -75,7 +75,8 @@ async fn send<P: Producer>(
         }
         let begun = due.unwrap_or(now);
         let payload = Payload { producer: id, seq, sent: begun - phase.clock.start };
-        let confirm = match producer.send(payload.encode(phase.load.size)).await {
+        let body = producer.body(payload, phase.load.size);
+        let confirm = match producer.send(body).await {
             Ok(confirm) => confirm,
             Err(error) => return Some(error),
         };

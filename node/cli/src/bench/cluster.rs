@@ -7,9 +7,9 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::Map;
 use quorate_client::{Client, Delivery, Error, Message, Pending, Raw, Receipt};
-use quorate_load::{Broker, Consumer, Producer};
+use quorate_load::{Broker, Consumer, Orders, Payload, Producer};
 
-use super::Args;
+use super::{Args, Body};
 use crate::Failure;
 
 /// Connections of all producers, and as many of all consumers.
@@ -28,6 +28,7 @@ pub(super) struct Cluster {
     credit: u32,
     batch: u32,
     keys: Option<Keys>,
+    orders: Option<Arc<Orders>>,
     /// Of each queue, or 0.
     pub(super) partitions: u32,
 }
@@ -54,6 +55,7 @@ impl Cluster {
             credit,
             batch: BATCH,
             keys,
+            orders: (args.body == Body::Json).then(|| Orders::new(args.size).into()),
             partitions: args.partitions(),
         })
     }
@@ -86,7 +88,11 @@ impl Broker for Cluster {
     async fn producer(&self, index: usize) -> Result<Publisher, Error> {
         let client = &self.producing[index % self.producing.len()];
         let queue = client.raw_queue(self.queue(index));
-        Ok(Publisher(queue.producer().window(self.window).open().await?, self.keys.clone()))
+        Ok(Publisher(
+            queue.producer().window(self.window).open().await?,
+            self.keys.clone(),
+            self.orders.clone(),
+        ))
     }
 
     async fn consumer(&self, index: usize) -> Result<Subscriber, Error> {
@@ -96,11 +102,15 @@ impl Broker for Cluster {
 }
 
 /// See [`Producer`].
-pub(super) struct Publisher(quorate_client::Producer<Bytes, Raw>, Option<Keys>);
+pub(super) struct Publisher(quorate_client::Producer<Bytes, Raw>, Option<Keys>, Option<Arc<Orders>>);
 
 impl Producer for Publisher {
     type Error = Error;
     type Confirm = Map<Pending, fn(Result<Receipt, Error>) -> Result<(), Error>>;
+
+    fn body(&self, payload: Payload, size: usize) -> Bytes {
+        self.2.as_ref().map_or_else(|| payload.encode(size), |orders| orders.encode(payload))
+    }
 
     async fn send(&mut self, body: Bytes) -> Result<Self::Confirm, Error> {
         let mut message = Message::new(body);

@@ -7,7 +7,7 @@ mod workflow;
 use std::time::Duration;
 
 use quorate_client::{Client, DeliveryOrder, NewQueue, Random as _, SystemRandom};
-use quorate_load::{BYTES_MIN, Backlog, Load, Run};
+use quorate_load::{BYTES_MIN, Backlog, Load, ORDER_BYTES_MIN, Run};
 use quorate_terms::limits::{BODY_BYTES_MAX, PRODUCER_WINDOW_MAX, TRANSACTION_PARTS_MAX};
 use tokio::time::Instant;
 
@@ -98,6 +98,9 @@ pub(super) struct Args {
     /// Message body size, at most 16MiB.
     #[arg(long, value_name = "SIZE", default_value = "1KiB", value_parser = body_size)]
     size: usize,
+    /// Content of the message bodies.
+    #[arg(long, value_name = "KIND", value_enum, default_value_t = Body::Random)]
+    body: Body,
     /// Number of queues to spread the load over, 1 to 10000.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     queues: u32,
@@ -124,6 +127,14 @@ pub(super) struct Args {
     warmup: Duration,
     #[command(flatten)]
     options: Options,
+}
+
+#[derive(clap::ValueEnum, Clone, Copy, PartialEq)]
+enum Body {
+    /// Incompressible bytes.
+    Random,
+    /// Varied orders of a shop, as JSON.
+    Json,
 }
 
 impl Args {
@@ -160,6 +171,10 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             format!("{} consumers cannot drain {} queues", args.consumers, args.queues),
             "each queue needs at least one consumer: raise --consumers or lower --queues",
         ));
+    }
+    if args.body == Body::Json && args.size < ORDER_BYTES_MIN {
+        let what = format!("a JSON body has at least {ORDER_BYTES_MIN} bytes");
+        return Err(Failure::usage(what, "raise --size, or use --body random"));
     }
     if let Work::Transact(shape) = work {
         shape.check(args.consumers)?;
