@@ -15,7 +15,7 @@ usage() {
 usage: [ROWS='ROW…'] bench/pair.sh PROGRAM… [--runs 5] [--seconds 5]
 
 Ratios are to the first program. The rows: $rows
-Only on request: transact transact-2000
+Only on request: transact transact-2000 publish-json pipeline-json keyed-json
 END
 }
 
@@ -38,6 +38,9 @@ work() {
     one-in-flight | *-leader) echo publish --producers 1 --window 1 ;;
     pipeline-500 | pipeline-2000) echo pipeline --rate "${1#*-}" ;;
     pipeline | transact) echo "$1" ;;
+    publish-json) echo publish --producers 16 --body json ;;
+    pipeline-json) echo pipeline --body json ;;
+    keyed-json) echo pipeline --body json --keys 10000 ;;
     transact-2000) echo transact --rate 2000 ;;
     publish-100) echo publish --producers 16 --size 100 ;;
     publish-1k | publish-16k) echo publish --producers 16 --size "${1//[^0-9]/}KiB" ;;

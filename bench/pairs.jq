@@ -5,7 +5,7 @@ include "figures";
 def figures:
   (if .row | endswith("-leader") then { "gap, ms": (.confirm_us.max / 1000) }
    elif .row == "one-in-flight" then { "confirm p50, µs": .confirm_us.p50 }
-   elif .row | startswith("pipeline-") then { "end to end p50, µs": .end_to_end_us.p50, "p99, µs": .end_to_end_us.p99 }
+   elif .row | test("^pipeline-[0-9]") then { "end to end p50, µs": .end_to_end_us.p50, "p99, µs": .end_to_end_us.p99 }
    elif .row == "transact-2000" then { "commit p50, µs": .commit_us.p50, "p99, µs": .commit_us.p99 }
    elif .row == "pipeline" then { "msgs/s": .msgs_per_second, "end to end p99, µs": .end_to_end_us.p99 }
    else { "msgs/s": .msgs_per_second } end)

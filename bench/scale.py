@@ -345,8 +345,33 @@ def storage(options: argparse.Namespace) -> None:
     print_table(["nodes", "data replicas per node", "MiB per node", "MiB in total"], rows)
 
 
+def publish(options: argparse.Namespace, body: str, setting: str) -> tuple[float, float]:
+    """The rate of confirmed publishes, and the bytes that a follower receives for each."""
+    with new_cluster(options) as cluster:
+        cluster.grow(VOTERS)
+        before = cluster.link_bytes()
+        shape = f"--producers 3 --window 256 --body {body} --compression {setting}"
+        report = cluster.rows(f"bench publish {shape} --warmup 0s --seconds {options.seconds}")[-1]
+        received = min(b[1] - a[1] for a, b in zip(before, cluster.link_bytes(), strict=True))
+    if not report["verified"]:
+        raise RunError("what is stored is not what was sent")
+    record(options, {**report, "body": body, "compression": setting, "follower_bytes": received})
+    return report["msgs_per_second"], received / report["messages"]
+
+
+def compression(options: argparse.Namespace) -> None:
+    """Three nodes, with each kind of body and compression."""
+    cases = [(body, setting) for body in ("json", "random") for setting in ("none", "lz4", "zstd")]
+    runs = [[publish(options, *case) for case in cases] for _ in range(options.runs)]
+    rows = [
+        [*case, f"{median(rate for rate, _ in results):,.0f}", f"{median(size for _, size in results):,.0f}"]
+        for case, results in zip(cases, zip(*runs, strict=True), strict=True)
+    ]
+    print_table(["body", "compression", "messages/s", "bytes per message and follower"], rows)
+
+
 def main() -> None:
-    measurements = {**dict.fromkeys(LOADS, rate), "storage": storage}
+    measurements = {**dict.fromkeys(LOADS, rate), "storage": storage, "compression": compression}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("measurement", choices=measurements)
     for name in ("quorate", "network", "results"):

@@ -4,21 +4,21 @@
 set -euo pipefail
 
 bench=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-runs=3 seconds=20 mbit=4 backlog=384 only='rate queue transact storage'
+runs=3 seconds=20 mbit=4 backlog=384 only='rate queue transact compression storage'
 sizes=(3 6 9)
 # Node N is at $network.N. The load generators are on the bridge, without a cap.
 network=10.79.0
 
 usage() {
     echo "usage: bench/scale.sh [--runs 3] [--seconds 20] [--mbit 4] [--backlog 384] [--nodes 3,6,9]"
-    echo "                      [--only rate|queue|transact|storage]"
+    echo "                      [--only rate|queue|transact|compression|storage]"
 }
 
 read_arguments() {
     while (($#)); do
         if [[ $1 =~ ^--(runs|seconds|mbit|backlog)$ && ${2:-} =~ ^[1-9][0-9]*$ ]]; then
             declare -g "${1#--}=$2"
-        elif [[ $1 == --only && ${2:-} =~ ^(rate|queue|transact|storage)$ ]]; then
+        elif [[ $1 == --only && ${2:-} =~ ^(rate|queue|transact|compression|storage)$ ]]; then
             only=$2
         elif [[ $1 == --nodes && ${2:-} =~ ^[3-9](,[3-9])*$ ]]; then
             mapfile -t sizes < <(tr , '\n' <<<"$2" | sort -nu)

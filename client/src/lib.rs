@@ -112,7 +112,7 @@ pub use answers::{
     Act, ConsumerStat, CreatedQueue, CreatedSubscription, Diagnosis, DiskState, KafkaOffset, Layout, Member,
     MemberVersions, Members, MessageEvent, MessageFailure, MessageState, NodeInfo, Obstacle, Peeked,
     PeekedMessage, PlannedMove, ProducerSession, QueueCheck, QueueDetails, QueueInfo, QueueStat,
-    ReplicaStatus, Role, ShardInfo, SubscriptionInfo, Survivor, Unparked, Versions,
+    ReplicaStatus, Role, ShardInfo, StatDetails, SubscriptionInfo, Survivor, Unparked, Versions,
 };
 pub use backup::Backup;
 pub use client::{Client, ClientBuilder};
@@ -141,8 +141,8 @@ pub use request::{REPLY_PARTITION, REPLY_TO};
 pub use schedules::{Cron, Schedule, Schedules};
 pub use select::{Filter, Selector, Start};
 pub use settings::{
-    DeliveryOrder, Forward, NewQueue, OnExhausted, OnFull, QueueSettings, Retain, SubscriptionOptions,
-    SubscriptionSettings,
+    Compression, DeliveryOrder, Forward, NewQueue, OnExhausted, OnFull, QueueSettings, Retain,
+    SubscriptionOptions, SubscriptionSettings,
 };
 pub use subscriptions::Subscriptions;
 pub use tls::Tls;

@@ -1729,6 +1729,10 @@ pub struct StatResponse {
     /// reached their own yet. Set by Stat.
     #[prost(uint64, tag = "21")]
     pub in_transit: u64,
+    /// How much of `bytes` compression saves. An estimate if the queue also stores
+    /// messages that this subscription is done with.
+    #[prost(uint64, tag = "22")]
+    pub saved_bytes: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateSubscriptionRequest {
@@ -3113,6 +3117,10 @@ pub struct QueueSettings {
     /// The oldest events are dropped first. 0 disables tracing.
     #[prost(uint64, tag = "8")]
     pub trace_bytes: u64,
+    /// Applies to batches published after it is set. If unspecified, an existing
+    /// queue keeps its setting, and a new one has the default.
+    #[prost(enumeration = "Compression", tag = "9")]
+    pub compression: i32,
 }
 /// Retention policy. It applies to whole publish batches. Every field except
 /// until_done is a limit, and a batch is deleted once it exceeds any limit that
@@ -3551,6 +3559,42 @@ pub struct MessageEvent {
     /// Reason for the failure or park, if one was given.
     #[prost(string, tag = "9")]
     pub reason: ::prost::alloc::string::String,
+}
+/// How a queue's batches are stored and replicated. Clients always send and
+/// receive uncompressed messages, and limits count uncompressed bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Compression {
+    /// The default: COMPRESSION_LZ4.
+    Unspecified = 0,
+    None = 1,
+    Lz4 = 2,
+    /// Smaller than LZ4, for more CPU time.
+    Zstd = 3,
+}
+impl Compression {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "COMPRESSION_UNSPECIFIED",
+            Self::None => "COMPRESSION_NONE",
+            Self::Lz4 => "COMPRESSION_LZ4",
+            Self::Zstd => "COMPRESSION_ZSTD",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "COMPRESSION_UNSPECIFIED" => Some(Self::Unspecified),
+            "COMPRESSION_NONE" => Some(Self::None),
+            "COMPRESSION_LZ4" => Some(Self::Lz4),
+            "COMPRESSION_ZSTD" => Some(Self::Zstd),
+            _ => None,
+        }
+    }
 }
 /// Generated client implementations.
 pub mod queues_client {

@@ -23,7 +23,7 @@ fn dir_of(cluster: &Cluster, index: usize) -> String {
 
 /// A queue `ballast` of about so many MB.
 pub fn ballast(cluster: &Cluster, megabytes: usize) {
-    cluster.quorate(&["queue", "create", "ballast"]).ok();
+    cluster.quorate(&["queue", "create", "ballast", "--compression", "none"]).ok();
     let lines = cluster.file("ballast", format!("{}\n", "b".repeat(100_000)).repeat(10 * megabytes));
     cluster.quorate(&["publish", "ballast", "--file", &lines]).ok();
 }

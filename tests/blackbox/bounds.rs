@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_client::{Client, SubscriptionSettings};
+use quorate_client::{Client, Compression, SubscriptionSettings};
 use quorate_proto::v1 as wire;
 use quorate_proto::v1::consumer_client::ConsumerClient;
 use quorate_proto::v1::receive_request::Request as Req;
@@ -29,6 +29,7 @@ pub fn anonymous(pid: u32) -> u64 {
 async fn fill(client: &Client, queue: &str, auto_ack: bool) {
     let subscription = SubscriptionSettings { auto_ack, lease: Some(s(600)), ..Default::default() };
     client.queues().create(queue, subscription).await.expect("a queue");
+    client.queues().set_compression(queue, Compression::None).await.expect("the backlog keeps its size");
     let producer = client.raw_queue(queue).producer().open().await.expect("a session");
     for _ in 0..BACKLOG / BODY as u64 {
         drop(producer.send(Bytes::from(vec![b'x'; BODY])).await.expect("room"));

@@ -88,7 +88,7 @@ fn queues_are_created_listed_shown_and_deleted() {
     );
 
     let shown = cluster.json(&["queue", "show", "orders"]);
-    assert_keys(&shown, &[&QUEUE_KEYS[..], &["stat", "consumers"]].concat());
+    assert_keys(&shown, &[&QUEUE_KEYS[..], &["stat", "consumers", "compression"]].concat());
     assert_keys(&shown["stat"], &STAT_KEYS);
     assert_says(&cluster.quorate(&["queue", "show", "orders"]).ok().stdout, &["orders", "total", "LENGTH"]);
 
@@ -219,7 +219,7 @@ fn peek_and_stat_are_accurate_and_read_only() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let empty = cluster.json(&["stat", "q"]);
-    assert_keys(&empty, &STAT_KEYS);
+    assert_keys(&empty, &[&STAT_KEYS[..], &["stored_bytes"]].concat());
     assert!(STAT_KEYS.iter().all(|key| empty[key] == json!(0)), "{empty}");
     assert_eq!(cluster.quorate(&["peek", "q", "-o", "json"]).ok().stdout, "");
 

@@ -192,7 +192,7 @@ fn state_database_full_of_large_bodies_can_be_drained() {
 
 fn fill_and_drain(lines: &str) {
     let mut cluster = Cluster::start(1, &["--map-bytes-max", "24MiB", "--log-bytes-max", "2MiB"]);
-    cluster.quorate(&["queue", "create", "q"]).ok();
+    cluster.quorate(&["queue", "create", "q", "--compression", "none"]).ok();
     let input = cluster.file("many.jsonl", lines);
     let mut stored = 0;
     until("a publish that is refused for want of room", s(120), || {

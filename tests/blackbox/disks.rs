@@ -65,7 +65,7 @@ fn small_disk_keeps_its_reserve_and_reuses_freed_space() {
     cluster.node(0).data_dir = volume.path().join("n1");
     cluster.node(0).start();
     cluster.node(0).wait_ready();
-    cluster.quorate(&["queue", "create", "q"]).ok();
+    cluster.quorate(&["queue", "create", "q", "--compression", "none"]).ok();
     let lines = cluster.file("lines", format!("{}\n", "b".repeat(8_000)).repeat(500));
     let mut tries = 0;
     for round in 0..3 {
@@ -85,7 +85,7 @@ fn small_disk_keeps_its_reserve_and_reuses_freed_space() {
             assert!(publish.stderr.contains(told), "round {round}: {}", publish.stderr);
         }
         assert!(create.stderr.contains("NO_SPACE"), "round {round}: {}", create.stderr);
-        cluster.quorate(&["queue", "create", "q"]).ok();
+        cluster.quorate(&["queue", "create", "q", "--compression", "none"]).ok();
         fail(&cluster, "failing goes on");
         cluster.quorate(&["queue", "purge", "q"]).ok();
         until("room again", s(60), || (cluster.quorate(&["publish", "q", "again"]).code == 0).then_some(()));
@@ -106,7 +106,7 @@ fn node_waits_for_space_on_an_externally_filled_disk() {
         cluster.node(index).start();
     }
     (0..3).for_each(|index| cluster.node(index).wait_ready());
-    cluster.quorate(&["queue", "create", "q"]).ok();
+    cluster.quorate(&["queue", "create", "q", "--compression", "none"]).ok();
     cluster.quorate(&["publish", "q", "kept"]).ok();
     volume.fill();
     let lines = cluster.file("lines", format!("{}\n", "b".repeat(60_000)).repeat(800));

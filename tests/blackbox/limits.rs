@@ -4,7 +4,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use bytes::Bytes;
-use quorate_client::{Client, QueueSettings};
+use quorate_client::{Client, Compression, QueueSettings};
 use quorate_node::{Components, Config, Node};
 use quorate_proto::codec::Counting;
 use quorate_proto::v1 as wire;
@@ -223,6 +223,7 @@ fn leader_exits_on_an_entry_too_large_for_its_followers() {
             nodes.iter().map(|node| format!("http://{}", node.client_addr())).collect();
         let client = Client::builder().endpoints(endpoints).timeout(s(30)).build().expect("a client");
         client.queues().create("q", QueueSettings::default()).await.expect("a queue");
+        client.queues().set_compression("q", Compression::None).await.expect("the entry keeps its size");
         let publishing = tokio::spawn({
             let queue = client.raw_queue("q");
             async move {

@@ -19,6 +19,7 @@ mod cli_errors;
 mod colours;
 mod commands;
 mod commit_stream;
+mod compression;
 mod contexts;
 mod convert;
 mod definitions;

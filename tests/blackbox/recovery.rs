@@ -20,7 +20,7 @@ fn follower_behind_the_purged_log_catches_up_by_snapshot() {
     // What is still in a queue keeps its part of the log, up to a point: the rest has to outweigh it.
     let more = cluster.file("more.jsonl", orders::file(500));
     cluster.quorate(&["publish", "orders", "--file", &more]).ok();
-    cluster.quorate(&["queue", "create", "passing"]).ok();
+    cluster.quorate(&["queue", "create", "passing", "--compression", "none"]).ok();
     let many = cluster.file("many.jsonl", orders::file(20_000));
     cluster.quorate(&["publish", "passing", "--file", &many]).ok();
     cluster.quorate(&["receive", "passing", "--count", "20000"]).ok();

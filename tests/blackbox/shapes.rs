@@ -80,7 +80,12 @@ fn of_queues() -> Vec<Pinned> {
         ("queue list", text(&[SETTINGS, QUEUE, "stat?:@stat"]), &["queue list"]),
         (
             "queue show",
-            text(&[SETTINGS, QUEUE, LIMITS, "stat:@stat consumers:number options?:@options"]),
+            text(&[
+                SETTINGS,
+                QUEUE,
+                LIMITS,
+                "stat:@stat consumers:number compression:text options?:@options",
+            ]),
             &["queue show newest", "queue show orders", "queue show full", "queue show limited"],
         ),
         ("queue update", "name:text updated:bool".into(), &["queue update orders --ttl 1h"]),
@@ -241,7 +246,7 @@ fn of_the_rest() -> Vec<Pinned> {
         ("kv list", ENTRY.into(), &["kv list"]),
         ("kv wait", ENTRY.into(), &["kv wait order/1", "kv wait order/3", "kv wait bytes", "kv wait gone --since 1 --for 1s"]),
         ("kv delete", "key:text version:number".into(), &["kv delete order/2"]),
-        ("stat", STAT.into(), &["stat orders"]),
+        ("stat", text(&[STAT, "stored_bytes:number"]), &["stat orders"]),
         (
             "cluster status",
             "name:text id:number shard:number role:text term:number|null last:number|null committed:number|null applied:number|null \

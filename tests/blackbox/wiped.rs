@@ -4,7 +4,7 @@
 use std::fs;
 
 use bytes::Bytes;
-use quorate_client::QueueSettings;
+use quorate_client::{Compression, QueueSettings};
 
 use crate::harness::{Cluster, runtime, s, until};
 
@@ -29,6 +29,7 @@ fn fill(cluster: &Cluster) {
     let client = cluster.client(s(60));
     runtime().block_on(async {
         client.queues().create("backlog", QueueSettings::default()).await.expect("a queue");
+        client.queues().set_compression("backlog", Compression::None).await.expect("it keeps its size");
         let producer = client.raw_queue("backlog").producer().open().await.expect("a session");
         for _ in 0..BACKLOG / BODY as u64 {
             drop(producer.send(Bytes::from(vec![b'x'; BODY])).await.expect("room"));

@@ -26,6 +26,7 @@ macro_rules! choices {
 choices!(DeliveryOrder: None, Key, Total);
 choices!(OnExhausted: Park, ParkKey, Block, Discard);
 choices!(OnFull: Reject, DropOldest);
+choices!(Compression: None, Lz4, Zstd);
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -38,6 +39,14 @@ pub(crate) struct Queue {
     retain: Retain,
     routes: Vec<String>,
     trace_bytes: Option<u64>,
+    compression: Option<Compression>,
+}
+
+impl Queue {
+    /// It is not a part of [`client::QueueSettings`].
+    pub(crate) fn take_compression(&mut self) -> Option<client::Compression> {
+        self.compression.take().map(Into::into)
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -52,7 +61,8 @@ struct Retain {
 
 impl From<Queue> for client::QueueSettings {
     fn from(queue: Queue) -> Self {
-        let Queue { ttl_ms, priorities, max_length, max_bytes, on_full, retain, routes, trace_bytes } = queue;
+        let Queue { ttl_ms, priorities, max_length, max_bytes, on_full, retain, routes, trace_bytes, .. } =
+            queue;
         let Retain { until_done, age_ms, bytes, count, latest_per_key } = retain;
         let retain = client::Retain { until_done, age: duration(age_ms), bytes, count, latest_per_key };
         let (ttl, on_full) = (duration(ttl_ms), on_full.map(Into::into));

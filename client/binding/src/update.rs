@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_client::{
-    Client, Error, QueueDetails, QueueSettings, Reason, Refusal, SubscriptionOptions, SubscriptionSettings,
-    Subscriptions,
+    Client, Compression, Error, QueueDetails, QueueSettings, Reason, Refusal, SubscriptionOptions,
+    SubscriptionSettings, Subscriptions,
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -31,14 +31,19 @@ pub(crate) async fn queue(client: &Client, name: &str, changes: &Changes) -> Res
         if wanted.is_some_and(|wanted| wanted.max(1) != u64::from(partitions.max(1))) {
             return Err(Error::Config("an update cannot change the partitions; use repartition".into()));
         }
-        let mut new = QueueSettings::from(merged::<Queue>(of_queue(&current.settings), changes)?);
+        let mut new = merged::<Queue>(of_queue(&current.settings), changes)?;
+        let (compression, mut new) = (new.take_compression().unwrap_or_default(), QueueSettings::from(new));
         if new.max_length.or(new.max_bytes).is_none() && !changes.contains_key("on_full") {
             new.on_full = None;
         }
         match client.queues().update(name, &new, current.revision).await {
-            Err(error) if error.reason() == Some(&Reason::RevisionChanged) => {}
-            done => return done.map(drop),
+            Err(error) if error.reason() == Some(&Reason::RevisionChanged) => continue,
+            done => done?,
+        };
+        if changes.contains_key("compression") {
+            client.queues().set_compression(name, compression).await?;
         }
+        return Ok(());
     }
 }
 
@@ -122,6 +127,9 @@ pub(crate) async fn current(
     let mut own = of_queue(&details.queue.settings);
     if details.partitions > 0 {
         own["partitions"] = details.partitions.into();
+    }
+    if details.compression != Compression::default() {
+        own["compression"] = snake_case(details.compression).into();
     }
     let sub = subs.list().await?.into_iter().find(|sub| sub.name == name);
     let options = subs.options().await?.remove(name).unwrap_or_default();

@@ -157,3 +157,17 @@ def test_a_message_names_its_queue_and_subscription(queue):
         with queue.worker(**where)(seen.append):
             until(lambda: len(seen) % 2 == 0)
     assert [(it.queue, it.subscription) for it in seen] == [("q", "default")] * 2 + [("q", "audit")] * 2
+
+
+def test_compression_is_set_kept_by_other_updates_and_reset(client):
+    queue, body = client.queue("q"), "all work and no play " * 500
+    queue.create(compression="none")
+    queue.update(max_length=9)
+    queue.publish(body)
+    assert (queue.settings()["compression"], queue.stats().stored_bytes) == ("none", queue.stats().bytes)
+    queue.update(compression=None)
+    queue.publish(body)
+    assert queue.settings()["compression"] is None
+    assert queue.stats().stored_bytes < 0.6 * queue.stats().bytes
+    with pytest.raises(errors.ConfigError, match="compression"):
+        queue.update(compression="gzip")

@@ -15,6 +15,6 @@ pub use cluster::{
 pub use kafka::KafkaOffset;
 pub use message::{MessageEvent, MessageFailure, MessageState, Peeked, PeekedMessage};
 pub use producer::ProducerSession;
-pub use queue::{CreatedQueue, QueueCheck, QueueDetails, QueueInfo, QueueStat};
+pub use queue::{CreatedQueue, QueueCheck, QueueDetails, QueueInfo, QueueStat, StatDetails};
 pub use shards::{Layout, NodeInfo, PlannedMove, ShardInfo};
 pub use subscription::{ConsumerStat, CreatedSubscription, Obstacle, SubscriptionInfo, Unparked};

@@ -48,6 +48,20 @@ pub struct QueueDetails {
     pub unavailable: Vec<(u32, Error)>,
     /// Whether it is a topic that a Kafka client has created.
     pub is_topic: bool,
+    /// How its new batches are stored.
+    pub compression: crate::Compression,
+}
+
+/// A subscription's statistics with further figures. See [`crate::Queues::stat_details`].
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct StatDetails {
+    /// Its counters.
+    pub stat: QueueStat,
+    /// Messages that are committed, but have not reached their partition.
+    pub in_transit: u64,
+    /// [`QueueStat::bytes`] after compression. An estimate if the queue also stores other messages.
+    pub stored_bytes: u64,
 }
 
 /// Result of [`crate::Queues::check`].
@@ -167,6 +181,7 @@ impl QueueDetails {
     pub(crate) fn from_wire(wire: v1::Queue, applied_index: u64) -> Self {
         let (partitions, is_topic) = (wire.partitions.min(PARTITIONS_MAX), wire.is_topic);
         Self {
+            compression: crate::Compression::of(wire.settings.as_ref()),
             queue: QueueInfo::from_wire(wire, applied_index),
             partitions,
             unavailable: Vec::new(),

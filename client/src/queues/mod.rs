@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::partitioned::{change_all, each, found_in_any};
 use crate::reader::Reader;
 use crate::select::{Selector, Start};
-use crate::settings::{NewQueue, QueueSettings};
+use crate::settings::{Compression, NewQueue, QueueSettings};
 
 /// Options for [`Queues::peek`].
 ///
@@ -203,6 +203,40 @@ impl Queues {
             revision,
         };
         Ok(self.calls.change(request).await?.revision)
+    }
+
+    /// Sets how the batches that are published from now on are stored. Returns whether that was a change.
+    ///
+    /// ```no_run
+    /// # use quorate_client::{Client, Compression, Error};
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// client.queues().set_compression("orders", Compression::Zstd).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Same as [`Queues::update`]; [`Error::Protocol`] if the server does not support compression.
+    pub async fn set_compression(&self, name: &str, compression: Compression) -> Result<bool, Error> {
+        loop {
+            let (namespace, name) = (self.calls.namespace(), name.to_owned());
+            let show =
+                v1::ShowQueueRequest { namespace: namespace.clone(), name: name.clone(), check: false };
+            let v1::Queue { settings, revision, .. } = self.calls.read(show).await?.queue.unwrap_or_default();
+            if Compression::of(settings.as_ref()) == compression {
+                return Ok(false);
+            }
+            let mut settings = settings.unwrap_or_default();
+            settings.set_compression(compression.to_wire());
+            let update = v1::UpdateQueueRequest { namespace, name, settings: Some(settings), revision };
+            match self.calls.change(update).await {
+                Ok(updated) if updated.revision > revision => return Ok(true),
+                // An older server ignores the field.
+                Ok(_) => return Err(Error::Protocol("this server has no compression; upgrade it".into())),
+                Err(error) if error.reason() == Some(&crate::Reason::RevisionChanged) => {}
+                Err(error) => return Err(error),
+            }
+        }
     }
 
     /// Removes all messages that are not currently leased from every subscription.

@@ -6,7 +6,7 @@ use quorate_proto::v1;
 use tokio::time::Instant;
 
 use super::{Queues, create_request};
-use crate::answers::{CreatedQueue, QueueDetails, QueueStat};
+use crate::answers::{CreatedQueue, QueueDetails, QueueStat, StatDetails};
 use crate::backoff::Backoff;
 use crate::calls::Caller;
 use crate::error::{Error, Reason};
@@ -163,12 +163,22 @@ impl Queues {
         queue: &str,
         subscription: &str,
     ) -> Result<(QueueStat, u64), Error> {
+        let StatDetails { stat, in_transit, .. } = self.stat_details(queue, subscription).await?;
+        Ok((stat, in_transit))
+    }
+
+    /// [`Queues::stat_with_transit`] with the size after compression.
+    ///
+    /// # Errors
+    /// Same as [`Queues::stat`].
+    pub async fn stat_details(&self, queue: &str, subscription: &str) -> Result<StatDetails, Error> {
         let request =
             |namespace| v1::StatRequest { namespace, queue: queue.into(), subscription: subscription.into() };
         let all = read_all(&self.calls, request).await?;
         let in_transit = all.iter().map(|stat| stat.in_transit).sum();
+        let stored_bytes = all.iter().map(|stat| stat.bytes.saturating_sub(stat.saved_bytes)).sum();
         let sum = all.into_iter().map(QueueStat::from_wire).reduce(QueueStat::plus);
-        Ok((sum.unwrap_or_default(), in_transit))
+        Ok(StatDetails { stat: sum.unwrap_or_default(), in_transit, stored_bytes })
     }
 
     /// A queue as one partition shows it.

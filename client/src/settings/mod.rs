@@ -9,5 +9,5 @@ mod subscription;
 pub use forward::Forward;
 pub(crate) use given::millis;
 pub use options::SubscriptionOptions;
-pub use queue::{NewQueue, QueueSettings, Retain};
+pub use queue::{Compression, NewQueue, QueueSettings, Retain};
 pub use subscription::{DeliveryOrder, OnExhausted, OnFull, SubscriptionSettings};

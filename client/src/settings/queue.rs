@@ -49,6 +49,37 @@ pub struct QueueSettings {
     pub trace_bytes: Option<u64>,
 }
 
+/// How a queue's batches are stored and replicated. See [`crate::Queues::set_compression`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Compression {
+    /// As they are.
+    None,
+    /// With LZ4, which is fast.
+    #[default]
+    Lz4,
+    /// With Zstandard, which is smaller and takes more CPU time.
+    Zstd,
+}
+
+impl Compression {
+    pub(crate) fn to_wire(self) -> v1::Compression {
+        match self {
+            Self::None => v1::Compression::None,
+            Self::Lz4 => v1::Compression::Lz4,
+            Self::Zstd => v1::Compression::Zstd,
+        }
+    }
+
+    pub(crate) fn of(settings: Option<&v1::QueueSettings>) -> Self {
+        match settings.map(v1::QueueSettings::compression) {
+            Some(v1::Compression::None) => Self::None,
+            Some(v1::Compression::Zstd) => Self::Zstd,
+            _ => Self::Lz4,
+        }
+    }
+}
+
 /// Settings for a new queue and its `default` subscription. Converts from [`QueueSettings`] or
 /// [`SubscriptionSettings`], with defaults for the other.
 ///
@@ -177,6 +208,7 @@ impl QueueSettings {
             retain: Some(self.retain.encode()?),
             routes: self.routes.clone(),
             trace_bytes: at_least_one("trace_bytes", self.trace_bytes)?,
+            compression: v1::Compression::Unspecified.into(),
         })
     }
 
@@ -210,6 +242,7 @@ mod tests {
             retain: Some(retain),
             routes: vec!["orders.>".into()],
             trace_bytes: 8,
+            compression: 0,
         };
         assert_eq!(QueueSettings::from_wire(told.clone()).to_wire().expect("it is valid"), told);
         assert_eq!(QueueSettings::from_wire(v1::QueueSettings::default()), QueueSettings::default());

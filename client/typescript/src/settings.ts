@@ -20,6 +20,8 @@ export interface QueueSettings {
   routes?: readonly string[];
   /** Enables message traces, with this much history. */
   traceBytes?: number;
+  /** How batches are stored and replicated. Default `lz4`. */
+  compression?: 'none' | 'lz4' | 'zstd';
   /** The settings of the `default` subscription. */
   subscription?: SubscriptionSettings;
   /** 2 to 1024. Only `Queue.repartition` changes it. */
@@ -161,6 +163,7 @@ const queueChecks = {
   retain: shape<Retain>({ untilDone: boolean, age: millis, bytes: count, count, latestPerKey: boolean }),
   routes: check.strings,
   traceBytes: count,
+  compression: oneOf('none', 'lz4', 'zstd'),
   partitions: check.partitions,
 };
 

@@ -38,6 +38,8 @@ export interface Stats {
   readonly expired: number;
   /** Messages on their way to their partition, which no other count includes. */
   readonly inTransit: number;
+  /** `bytes` after compression. An estimate if the queue also stores other messages. */
+  readonly storedBytes: number;
   /** Of the oldest unfinished message; `0n` if there is none. */
   readonly firstPosition: bigint;
   readonly lastPosition: bigint;
@@ -64,8 +66,11 @@ export interface Redriven {
   readonly continues: boolean;
 }
 
-interface StatsReply extends Omit<Stats, 'firstPosition' | 'lastPosition' | 'oldestAge' | 'inTransit'> {
+type Renamed = 'firstPosition' | 'lastPosition' | 'oldestAge' | 'inTransit' | 'storedBytes';
+
+interface StatsReply extends Omit<Stats, Renamed> {
   in_transit: number;
+  stored_bytes: number;
   first_position: string;
   last_position: string;
   oldest_age_ms: number;
@@ -156,8 +161,8 @@ export class Subscription {
   async stats(options?: CallOptions): Promise<Stats> {
     const reply = await this.#admin<StatsReply>('stats', options);
     const { first_position: first, last_position: last, oldest_age_ms: oldestAge, ...rest } = reply;
-    const { in_transit: inTransit, ...counts } = rest;
+    const { in_transit: inTransit, stored_bytes: storedBytes, ...counts } = rest;
     const positions = { firstPosition: BigInt(first), lastPosition: BigInt(last) };
-    return printable({ ...counts, inTransit, ...positions, oldestAge });
+    return printable({ ...counts, inTransit, storedBytes, ...positions, oldestAge });
   }
 }

@@ -192,3 +192,12 @@ test('invalid client options are refused', () => {
     assert.throws(() => new Client(options as never), ConfigError);
   }
 });
+
+test('compression is set, and kept by other updates', async (t) => {
+  const { queue } = await setUp(t, { compression: 'zstd' });
+  await queue.update({ maxLength: 9 });
+  assert.equal((await queue.settings()).compression, 'zstd');
+  await queue.publish('all work and no play '.repeat(500));
+  const { bytes, storedBytes } = await queue.stats();
+  assert.ok(storedBytes > 0 && storedBytes < bytes / 10);
+});

@@ -1,13 +1,13 @@
 //! `quorate stat`: prints the message counts of a subscription.
 
-use quorate_client::{Client, QueueStat};
+use quorate_client::{Client, QueueStat, StatDetails};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::Failure;
 use super::frame::Frame;
 use super::output::Format;
-use super::partition::{Part, all_of, ask_each, labelled};
+use super::partition::{Part, ask_each, labelled};
 use super::table::table;
 use super::units::{age, bytes_for_people, ms};
 use super::watch::Watched;
@@ -38,6 +38,7 @@ Examples:
 
 A partitioned queue has a row for each partition, and their total. IN TRANSIT
 counts messages that entered there and have not reached their own partition.
+STORED appears if compression makes the backlog smaller than BYTES.
 ")]
 pub(super) struct Args {
     #[command(flatten)]
@@ -52,7 +53,7 @@ pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
         if frame.format == Format::Json {
             return frame.json(&figures.to_json());
         }
-        let now = (Instant::now(), figures.stats.iter().map(|(stat, _)| stat.last_position).sum());
+        let now = (Instant::now(), figures.stats.iter().map(|one| one.stat.last_position).sum());
         let rate = before.replace(now).and_then(|before| published(before, now));
         figures.print(frame, of.watch.is_on().then(|| rate.unwrap_or_default()))
     };
@@ -64,8 +65,7 @@ pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
 /// The statistics of a subscription, in each partition that was asked.
 pub(super) struct Figures {
     parts: Vec<Part>,
-    /// With the number of messages that entered there and have not reached their own partition.
-    stats: Vec<(QueueStat, u64)>,
+    stats: Vec<StatDetails>,
     /// Partitions are left out, so there is no total.
     pub(super) is_partial: bool,
 }
@@ -73,37 +73,29 @@ pub(super) struct Figures {
 impl Figures {
     /// Fails if a partition does not answer, because the total would be too low.
     pub(super) async fn of(parts: Vec<Part>, queue: &str, sub: &str) -> Result<Self, Failure> {
-        let ask = async |client: &Client| client.queues().stat_with_transit(queue, sub).await;
+        let ask = async |client: &Client| client.queues().stat_details(queue, sub).await;
         let stats = ask_each(&parts, ask).await.into_iter().collect::<Result<_, _>>()?;
         Ok(Self { parts, stats, is_partial: false })
     }
 
-    /// Breaks down a known total, if the queue has partitions.
-    pub(super) async fn behind(
-        total: QueueStat,
-        client: &Client,
-        queue: &str,
-        sub: &str,
-    ) -> Result<Self, Failure> {
-        match all_of(client, queue).await? {
-            parts if parts.len() > 1 => Self::of(parts, queue, sub).await,
-            parts => Ok(Self { parts, stats: vec![(total, 0)], is_partial: false }),
-        }
-    }
-
     pub(super) fn total(&self) -> QueueStat {
-        self.stats.iter().map(|(stat, _)| *stat).reduce(QueueStat::plus).unwrap_or_default()
+        self.stats.iter().map(|one| one.stat).reduce(QueueStat::plus).unwrap_or_default()
     }
 
     fn in_transit(&self) -> u64 {
-        self.stats.iter().map(|(_, in_transit)| in_transit).sum()
+        self.stats.iter().map(|one| one.in_transit).sum()
+    }
+
+    fn stored_bytes(&self) -> u64 {
+        self.stats.iter().map(|one| one.stored_bytes).sum()
     }
 
     pub(super) fn to_json(&self) -> Value {
-        let one = |(part, (stat, in_transit)): (&Part, &(QueueStat, u64))| {
-            let mut object = labelled(part.number, to_json(stat));
+        let one = |(part, one): (&Part, &StatDetails)| {
+            let mut object = labelled(part.number, to_json(&one.stat));
+            object["stored_bytes"] = one.stored_bytes.into();
             if part.number.is_some() {
-                object["in_transit"] = (*in_transit).into();
+                object["in_transit"] = one.in_transit.into();
             }
             object
         };
@@ -113,6 +105,7 @@ impl Figures {
         }
         let mut object = to_json(&self.total());
         object["in_transit"] = self.in_transit().into();
+        object["stored_bytes"] = self.stored_bytes().into();
         object["by_partition"] = each.into();
         object
     }
@@ -121,20 +114,29 @@ impl Figures {
     pub(super) fn print(&self, frame: &mut Frame, published: Option<String>) -> Result<(), Failure> {
         let is_partitioned = self.parts.iter().any(|part| part.number.is_some());
         let mut names = COLUMNS.to_vec();
+        let is_compressed = self.stored_bytes() < self.total().bytes;
+        let stored = |bytes| is_compressed.then(|| bytes_for_people(bytes)).into_iter();
+        names.extend(is_compressed.then_some("STORED"));
         names.extend(is_partitioned.then_some("IN TRANSIT"));
         names.extend(published.is_some().then_some("PUBLISHED/S"));
         let mut out = table(&names)
             .partitioned(&self.parts)
-            .sparing(&["FIRST", "LAST", "BYTES", "DELAYED", "RETRYING"]);
+            .sparing(&["FIRST", "LAST", "STORED", "BYTES", "DELAYED", "RETRYING"]);
         let has_total = self.parts.len() > 1 && !self.is_partial;
-        for (part, (stat, in_transit)) in self.parts.iter().zip(&self.stats) {
+        for (part, StatDetails { stat, in_transit, stored_bytes, .. }) in self.parts.iter().zip(&self.stats) {
             let rate = published.clone().filter(|_| !has_total);
-            let more = is_partitioned.then(|| in_transit.to_string()).into_iter().chain(rate);
+            let more =
+                stored(*stored_bytes).chain(is_partitioned.then(|| in_transit.to_string())).chain(rate);
             out.add_row_in(part, row(stat, true).into_iter().chain(more));
         }
         if has_total {
             let total = ["all".to_owned()].into_iter().chain(row(&self.total(), false));
-            out.add_row(total.chain([self.in_transit().to_string()]).chain(published));
+            out.add_row(
+                total
+                    .chain(stored(self.stored_bytes()))
+                    .chain([self.in_transit().to_string()])
+                    .chain(published),
+            );
         }
         frame.table(&out)
     }

@@ -63,7 +63,7 @@ fn within<S: Store>(
     entry: &Bytes,
     rows_max: u64,
 ) -> Result<Applied, ApplyError> {
-    let batch = match versions::read(versions, entry) {
+    let batch = match versions::read_stored(versions, entry) {
         Ok(batch) => batch,
         Err(_) if planted(Bug::UnreadableSkipped) => return Ok(skipped(store)?),
         Err(unreadable) => return Err(unreadable.into()),

@@ -22,6 +22,7 @@ mod apply;
 pub mod catalogue;
 pub mod check;
 pub mod command;
+pub mod compression;
 pub mod digest;
 pub mod effect;
 mod error;

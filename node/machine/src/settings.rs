@@ -1,6 +1,6 @@
 //! Resolves settings: fills in defaults, and rejects out-of-range or conflicting values.
 
-use crate::command::{OnExhausted, OnFull, Order, QueueSettings, Retain, Settings};
+use crate::command::{Compression, OnExhausted, OnFull, Order, QueueSettings, Retain, Settings};
 use crate::limits::{
     BACKOFF_FIRST_MS_DEFAULT, BACKOFF_LAST_MS_DEFAULT, BACKOFF_MS_MAX, DEATHS_DEFAULT, DEATHS_MAX,
     DEATHS_MIN, JITTER_PERCENT_DEFAULT, JITTER_PERCENT_MAX, LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN,
@@ -113,6 +113,9 @@ pub(crate) fn resolve_queue(given: &QueueSettings) -> Result<QueueSettings, Refu
     let on_full = full("on_full", given.on_full, limited, "requires max_length or max_bytes")?;
     let retain = retain(&given.retain)?;
     in_range("trace_bytes", given.trace_bytes, 0, TRACE_BYTES_MIN, TRACE_BYTES_MAX)?;
+    if Compression::try_from(given.compression).is_err() {
+        return invalid("compression", format!("unknown value {}", given.compression));
+    }
     Ok(QueueSettings { on_full, retain, ..*given })
 }
 

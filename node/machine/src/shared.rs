@@ -8,6 +8,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use twox_hash::XxHash3_64;
 
+use crate::compression::plain_bytes;
 use crate::message::Message;
 use crate::store::{Read, Store, StoreError};
 use crate::tables::row::{self, Ids, Link, Pin};
@@ -69,7 +70,7 @@ pub(crate) fn release_body<S: Store>(
     // Not counted: entries of earlier versions must touch as many rows as they did.
     let pin = if tx.may_have_pending(queue) { row::get::<Pin>(tx.rows.uncounted(), &place)? } else { None };
     let Some(pin) = pin else { return delete_body(tx, queue, chunk) };
-    let bytes = tx.rows.get(&key::body(queue, chunk))?.map_or(0, |body| body.len() as u64);
+    let bytes = tx.rows.get(&key::body(queue, chunk))?.map_or(0, |body| plain_bytes(&body) as u64);
     tx.namespace(queue.namespace)?.pinned_bytes += bytes;
     tx.put_message(&place, &Pin { orphan_bytes: Some(bytes), ..pin })
 }

@@ -39,6 +39,15 @@ pub trait Read {
     /// Takes note of a row that may be asked for again: for every bound above its key and up to `until` it is
     /// the last below it.
     fn remember(&self, _key: &Bytes, _value: &Bytes, _until: &[u8]) {}
+
+    /// The result of `decompress` for a compressed block. A store may keep it for the next caller.
+    fn decompressed(
+        &self,
+        _block: &[u8],
+        decompress: &dyn Fn() -> Result<Bytes, StoreError>,
+    ) -> Result<Bytes, StoreError> {
+        decompress()
+    }
 }
 
 /// Ordered writes; a write is visible to the reads after it.

@@ -41,7 +41,7 @@ pub const EXCHANGES: u32 = 5;
 /// dead-letter exchanges have several owners, and pass to the user who deletes one. A large fan-out takes
 /// several entries and stores a large body once. Exchanges and bindings count against the byte quota. Adds
 /// limits on ready messages, single active consumers, consumer priorities, delaying exchanges, quotas for
-/// keys, the catalogue of shards, and partitioned queues.
+/// keys, the catalogue of shards, partitioned queues, and compression.
 pub const OUTBOXES: u32 = 6;
 
 /// The versions of entries and rows that a program reads and writes.
@@ -150,11 +150,21 @@ pub fn active(store: &impl Read) -> Result<u32, StoreError> {
     Ok(row::get_u32(store, &key::version())?.unwrap_or(FIRST))
 }
 
-/// Reads an entry whole.
+/// Reads an entry whole, and decompresses its messages.
 ///
 /// # Errors
 /// Why a program of these versions cannot.
 pub fn read(versions: Versions, entry: &Bytes) -> Result<Batch, Unreadable> {
+    let mut batch = read_stored(versions, entry)?;
+    for part in batch.commands.iter_mut().filter_map(|command| command.op.as_mut()).flat_map(Op::batches) {
+        let plain = crate::compression::decompress(part.messages);
+        *part.messages = plain.map_err(|error| Unreadable::Undecodable(error.0))?;
+    }
+    Ok(batch)
+}
+
+/// Reads an entry, and leaves its messages as they are stored.
+pub(crate) fn read_stored(versions: Versions, entry: &Bytes) -> Result<Batch, Unreadable> {
     // Of another version nothing else can be trusted to be what it looks like, so that is what is said first.
     if let Some(found) = of_entry(entry).filter(|version| !versions.read(*version)) {
         return Err(Unreadable::Version { found, reads: versions });

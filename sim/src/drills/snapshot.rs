@@ -12,6 +12,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     stage.work(150)?;
     stage.ask("store 12 MiB", async |client| {
         client.queues().create("ballast", quorate_client::QueueSettings::default()).await?;
+        client.queues().set_compression("ballast", quorate_client::Compression::None).await?;
         let ballast = client.raw_queue("ballast");
         for number in 0..48 {
             client.transaction().publish(&ballast, Bytes::from(vec![number; 256 << 10])).commit().await?;

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_client::{OnFull, QueueSettings};
+use quorate_client::{Compression, OnFull, QueueSettings};
 use quorate_simpoint::Bug;
 
 use super::divergence::until;
@@ -113,6 +113,7 @@ pub(super) async fn publish(host: Rc<ClientHost>, most: Option<u64>) {
     let on_full = most.map(|_| OnFull::DropOldest);
     let settings = QueueSettings { max_length: most, on_full, ..QueueSettings::default() };
     while client.queues().create("q", settings.clone()).await.is_err() {}
+    while client.queues().set_compression("q", Compression::None).await.is_err() {}
     loop {
         // Leaders come and go; what is sent in vain is sent again.
         let Ok(producer) = client.queue::<String>("q").producer().open().await else { continue };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_client::{Error, QueueStat, Reason, Selector, Unparked};
+use quorate_client::{Error, Reason, Selector, StatDetails, Unparked};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -64,7 +64,7 @@ pub(super) async fn run(
     let (queues, subs) = (state.client.queues(), state.client.subscriptions(&queue));
     let value: Value = match action {
         Action::ListQueues => queues.list_details().await?.into_iter().map(|it| it.queue.name).collect(),
-        Action::CreateQueue { settings, subscription, partitions, shards } => {
+        Action::CreateQueue { mut settings, subscription, partitions, shards } => {
             let (options, default) = (subscription.options(), subscription.settings(&data)?);
             let (partitions, shards) = (partitions.unwrap_or(0), shards.unwrap_or(0));
             options.validate(default.order)?;
@@ -74,9 +74,13 @@ pub(super) async fn run(
                     "a partitioned queue cannot have rate or concurrency limits".into(),
                 ));
             }
+            let compression = settings.take_compression();
             let new = queues.create_partitioned(&queue, partitions, shards, default, settings.into());
             let created = new.await?.created;
             update::on_create(&subs, "default", &options, Reason::QueueExists).await?;
+            if let Some(compression) = compression {
+                queues.set_compression(&queue, compression).await?;
+            }
             created.into()
         }
         Action::Partitions => queues.partitions(&queue).await?.into(),
@@ -109,7 +113,7 @@ pub(super) async fn run(
             unparked(subs.discard(&sub, &which.selector(&data)?, per_second).await?)
         }
         Action::Cancel(id) => state.client.raw_queue(&queue).cancel(&id).await?.into(),
-        Action::Stats => stats(queues.stat_with_transit(&queue, &sub).await?),
+        Action::Stats => stats(queues.stat_details(&queue, &sub).await?),
     };
     Ok(Reply::of(&value))
 }
@@ -118,7 +122,7 @@ fn unparked(done: Unparked) -> Value {
     json!({ "messages": done.messages, "continues": done.job.is_some() })
 }
 
-fn stats((stat, in_transit): (QueueStat, u64)) -> Value {
+fn stats(StatDetails { stat, in_transit, stored_bytes, .. }: StatDetails) -> Value {
     json!({
         "length": stat.length,
         "ready": stat.ready,
@@ -127,6 +131,7 @@ fn stats((stat, in_transit): (QueueStat, u64)) -> Value {
         "retrying": stat.retrying,
         "parked": stat.parked,
         "bytes": stat.bytes,
+        "stored_bytes": stored_bytes,
         "consumers": stat.consumers,
         "acknowledged": stat.acknowledged,
         "failed": stat.failed,

@@ -159,5 +159,7 @@ class QueueOptions(SubscriptionOptions, total=False):
     retain: Retain | None
     routes: Sequence[str] | None
     trace_bytes: int | None
+    compression: Literal["none", "lz4", "zstd"] | None
+    """How batches are stored and replicated. Default `lz4`."""
     partitions: int | None
     """2 to 1024. Only `Queue.repartition` changes it."""

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::Failure;
 use super::options::Options;
 use super::partition::{self, Part};
+use super::queue::compression::{self, CompressionArg};
 use super::stop::Stop;
 use super::units::{duration, size};
 use cluster::Cluster;
@@ -101,6 +102,9 @@ pub(super) struct Args {
     /// Content of the message bodies.
     #[arg(long, value_name = "KIND", value_enum, default_value_t = Body::Random)]
     body: Body,
+    /// Compression of the benchmark's queues [default: lz4].
+    #[arg(long, value_enum)]
+    compression: Option<CompressionArg>,
     /// Number of queues to spread the load over, 1 to 10000.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     queues: u32,
@@ -224,6 +228,7 @@ async fn measure(client: &Client, args: &Args, names: &[String], work: Work) -> 
         } else {
             create.await?
         };
+        compression::apply(args.compression, client, name).await?;
     }
     match work {
         Work::Receive(messages) => drain(args, names, messages).await,

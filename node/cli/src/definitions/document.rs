@@ -112,14 +112,23 @@ impl Namespace {
     /// Leaves out the queues that end with an AMQP connection, and the bindings to them.
     async fn fetch(&mut self, client: &Client) -> Result<(), Failure> {
         let topology = client.topology();
-        for QueueDetails { queue: info, partitions, is_topic, .. } in client.queues().list_details().await? {
+        for QueueDetails { queue: info, partitions, is_topic, compression, .. } in
+            client.queues().list_details().await?
+        {
             let options = found(topology.queue(&info.name).await)?.map(|it| it.options).unwrap_or_default();
             if options.labels.contains_key(AMQP_EXCLUSIVE_LABEL) || info.name.starts_with(AMQP_REPLY_TO) {
                 continue;
             }
             let Some(subscriptions) = found(client.subscriptions(&info.name).list().await)? else { continue };
             let (partitions, options) = (given(partitions), given(options.into()));
-            let mut queue = Queue { kafka_topic: is_topic, partitions, options, ..Queue::of(info.settings)? };
+            let compression = given(compression.try_into()?);
+            let mut queue = Queue {
+                kafka_topic: is_topic,
+                partitions,
+                options,
+                compression,
+                ..Queue::of(info.settings)?
+            };
             let mut limits = found(client.subscriptions(&info.name).options().await)?.unwrap_or_default();
             for sub in subscriptions {
                 let limits = Limits::of(limits.remove(&sub.name).unwrap_or_default());

@@ -146,7 +146,7 @@ fn words(action: &Action) -> (&'static str, &'static str) {
             ("update", "namespace")
         }
         Action::CreateQueue(_) | Action::CreatePartitionedQueue(..) => ("create", "queue"),
-        Action::UpdateQueue(_) | Action::ReplaceOptions(_) => ("update", "queue"),
+        Action::UpdateQueue(_) | Action::ReplaceOptions(_) | Action::SetCompression(_) => ("update", "queue"),
         Action::CreateExchange(_) => ("create", "exchange"),
         Action::UpdateExchange(_) => ("update", "exchange"),
         Action::Bind(_) => ("create", "binding"),
@@ -188,6 +188,7 @@ async fn carry_out(client: &Client, path: &[String], action: Action) -> Result<(
             queues().create(name, new.0).await.map(drop)
         }
         Action::CreateQueue(new) => topology().declare_queue(name, new.0, new.1).await,
+        Action::SetCompression(new) => queues().set_compression(name, new).await.map(drop),
         Action::ReplaceOptions(options) => topology().replace_options(name, options).await,
         Action::CreateExchange(exchange) => topology().declare_exchange(exchange).await,
         Action::UpdateExchange(exchange) => topology().replace_exchange(exchange).await,

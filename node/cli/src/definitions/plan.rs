@@ -51,6 +51,7 @@ pub(super) enum Action {
     Bind(Binding),
     SetPolicies(Vec<Policy>),
     UpdateQueue(QueueSettings),
+    SetCompression(quorate_client::Compression),
     CreateSubscription(SubscriptionSettings),
     UpdateSubscription(SubscriptionSettings),
     SetLimits(quorate_client::SubscriptionOptions),
@@ -269,6 +270,15 @@ impl Plan {
         Ok(())
     }
 
+    /// Without `compression` in the file, it stays as it is.
+    fn compression(&mut self, path: [&str; 2], there: Option<&Queue>, wanted: &Queue) {
+        let old = there.and_then(|there| there.compression).unwrap_or_default();
+        if let Some(new) = wanted.compression.filter(|new| *new != old) {
+            let [before, after] = [old, new].map(|one| Queue { compression: Some(one), ..Queue::default() });
+            self.add(&path, Action::SetCompression(new.into()), changes(&before, &after));
+        }
+    }
+
     fn queue(
         &mut self,
         path: [&str; 2],
@@ -311,6 +321,7 @@ impl Plan {
             }
             [(DEFAULT.to_owned(), first)].into()
         };
+        self.compression(path, there, wanted);
         let mut has_spare = there.is_none() && !wanted.subscriptions.contains_key(DEFAULT);
         for (name, wanted) in &wanted.subscriptions {
             self.subscription([path[0], path[1], name], subscriptions.get(name), wanted)?;

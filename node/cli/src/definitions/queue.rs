@@ -6,7 +6,7 @@ use quorate_client::QueueSettings;
 
 use super::subscription::Subscription;
 use super::topology::Options;
-use super::values::{OnFull, Size, Span, given, section};
+use super::values::{Compression, OnFull, Size, Span, given, section};
 use crate::Failure;
 
 section! {
@@ -21,6 +21,7 @@ section! {
         retain: Retain,
         routes: BTreeSet<String>,
         trace: Size,
+        compression: Option<Compression>,
         options: Option<Options>,
         subscriptions: BTreeMap<String, Subscription>,
     }
@@ -37,7 +38,7 @@ section! {
 }
 
 impl Queue {
-    /// Without partitions, options, subscriptions and defaults, so that two which mean the same are equal.
+    /// Without partitions, compression, options, subscriptions and defaults, so that two which mean the same are equal.
     pub(super) fn of(settings: QueueSettings) -> Result<Self, Failure> {
         let retain = settings.retain;
         Ok(Self {
@@ -57,6 +58,7 @@ impl Queue {
             },
             routes: settings.routes.into_iter().collect(),
             trace: Size(settings.trace_bytes.unwrap_or(0)),
+            compression: None,
             options: None,
             subscriptions: BTreeMap::new(),
         })

@@ -94,6 +94,7 @@ macro_rules! word {
 word!(DeliveryOrder: None, Total, Key);
 word!(OnExhausted: Park, ParkKey, Block, Discard);
 word!(OnFull: Reject, DropOldest);
+word!(Compression: Lz4, None, Zstd);
 word!(Resource: Queue, Subject, Key);
 word!(Permission: Publish, Consume, Peek, Redrive, Manage, Admin);
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate_client::{CreatedQueue, NewQueue, QueueInfo, QueueSettings, Reason, Retain};
 
+use super::compression::{self, CompressionArg};
 use super::retain::{self, Rule, rule};
 use super::to_json;
 use crate::Failure;
@@ -58,6 +59,9 @@ pub(crate) struct Args {
     /// Size of the message history kept for `quorate trace`, 64KiB to 1GiB [default: no tracing].
     #[arg(long, value_name = "SIZE", value_parser = size)]
     trace: Option<u64>,
+    /// How batches of 4 KiB or more are stored and replicated. Limits count uncompressed bytes [default: lz4].
+    #[arg(long, value_enum)]
+    compression: Option<CompressionArg>,
     /// Delivery order of the default subscription.
     #[arg(long, value_enum, default_value_t = OrderArg::None)]
     order: OrderArg,
@@ -131,6 +135,13 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         args.queue_options.add_to(&client, &args.name).await?;
     }
     let has_new_limits = args.default_subscription.limits.apply(&client, &args.name, "default").await?;
+    let has_new_compression = compression::apply(args.compression, &client, &args.name).await?;
+    let updated = match (has_new_limits, has_new_compression) {
+        (true, true) => Some("limits and compression were"),
+        (true, false) => Some("limits were"),
+        (false, true) => Some("compression was"),
+        (false, false) => None,
+    };
     if new.default_subscription.forward != quorate_client::Forward::default() {
         super::check::warn_about(&client, &args.name).await;
     }
@@ -145,13 +156,13 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         let what = format!("queue {:?} already exists with {has} partitions", args.name);
         return Err(Failure::new(what, "omit --partitions, or choose another name"));
     }
-    report(&answer, has, has_new_limits, args.options.output)
+    report(&answer, has, updated, args.options.output)
 }
 
 fn report(
     answer: &CreatedQueue,
     partitions: u32,
-    has_new_limits: bool,
+    updated: Option<&str>,
     output: Format,
 ) -> Result<(), Failure> {
     let queue = &answer.queue;
@@ -165,8 +176,8 @@ fn report(
             print_line(&format!("created {} with {partitions} partitions", queue.name))
         }
         Format::Table if answer.created => print_line(&format!("created {}", queue.name)),
-        Format::Table if has_new_limits => {
-            print_line(&format!("{} already exists; its limits were updated", queue.name))
+        Format::Table if let Some(what) = updated => {
+            print_line(&format!("{} already exists; its {what} updated", queue.name))
         }
         Format::Table if partitions > 0 => print_line(&format!(
             "{} already exists with {partitions} partitions, and otherwise the same settings",

@@ -1,6 +1,7 @@
 //! `quorate queue create|list|show|update|purge|delete`: manages queues.
 
 pub(crate) mod check;
+pub(crate) mod compression;
 mod create;
 mod options;
 mod retain;
@@ -143,7 +144,8 @@ fn list(queues: &[QueueDetails], frame: &mut Frame) -> Result<(), Failure> {
 }
 
 async fn show(client: &Client, name: &str, frame: &mut Frame) -> Result<(), Failure> {
-    let QueueDetails { mut queue, partitions, unavailable, .. } = client.queues().details(name).await?;
+    let QueueDetails { mut queue, partitions, unavailable, compression, .. } =
+        client.queues().details(name).await?;
     let missing: Vec<u32> = unavailable.iter().map(|(number, _)| *number).collect();
     let mut figures = None;
     if partitions > 0 && queue.default_subscription.is_some() {
@@ -157,6 +159,7 @@ async fn show(client: &Client, name: &str, frame: &mut Frame) -> Result<(), Fail
     let extras = Extras::of(&Part::new(client, (partitions > 0).then_some(0)).client, name).await;
     if frame.format == Format::Json {
         let mut object = to_json(&queue, partitions);
+        object["compression"] = compression::name(compression).into();
         if missing.is_empty() {
             object["consumers"] = queue.stat.unwrap_or_default().consumers.into();
             figures.iter().for_each(|figures| object["stat"] = figures.to_json());
@@ -166,6 +169,9 @@ async fn show(client: &Client, name: &str, frame: &mut Frame) -> Result<(), Fail
         return frame.json(&extras.add_to(object));
     }
     summary(&queue, missing.is_empty(), frame)?;
+    if compression != quorate_client::Compression::default() {
+        frame.line(&format!("compression: {}", compression::name(compression)))?;
+    }
     match figures {
         Some(figures) => frame.line("").and_then(|()| figures.print(frame, None))?,
         None if partitions > 0 => frame.line(&many(partitions.into(), "partition"))?,

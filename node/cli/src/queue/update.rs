@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_client::{Client, QueueInfo};
 use serde_json::json;
 
+use super::compression::{self, CompressionArg};
 use super::retain::{self, Rule, rule};
 use crate::Failure;
 use crate::options::Options;
@@ -65,6 +66,9 @@ pub(crate) struct Args {
     /// Size of the message history kept for `quorate trace`, 64KiB to 1GiB; 0: no tracing.
     #[arg(long, value_name = "SIZE", value_parser = size)]
     trace: Option<u64>,
+    /// How batches of 4 KiB or more are stored and replicated from now on.
+    #[arg(long, value_enum)]
+    compression: Option<CompressionArg>,
     /// Raise the number of partitions, up to 1024; requires --remap-keys. It can never be lowered.
     #[arg(long, value_name = "P", value_parser = partition::count())]
     partitions: Option<u32>,
@@ -107,6 +111,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         }
         client.queues().update(&args.name, &settings, revision).await?;
     }
+    compression::apply(args.compression, &client, &args.name).await?;
     if args.default_subscription.is_given() {
         update_sub(&client, &args.name, "default", &args.default_subscription).await?;
     }

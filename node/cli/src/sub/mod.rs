@@ -110,7 +110,8 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             let client = watch.client(&options)?;
             let look = async |frame: &mut Frame| {
                 let sub = find(&client, &queue, &name).await?;
-                let figures = Figures::behind(sub.stat, &client, &queue, &sub.name).await?;
+                let figures =
+                    Figures::of(crate::partition::all_of(&client, &queue).await?, &queue, &sub.name).await?;
                 show(&sub, &figures, limits::shown(&client, &queue, &sub.name).await?, frame)
             };
             watch.show(&options, look).await?;

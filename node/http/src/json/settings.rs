@@ -46,6 +46,11 @@ choice! {
     OnFull { Reject, #[serde(alias = "drop_oldest")] DropOldest }
 }
 
+choice! {
+    /// How batches are stored and replicated. `zstd` is smaller than `lz4`, for more CPU time.
+    Compression { None, Lz4, Zstd }
+}
+
 /// Messages that match everything that is given.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -193,6 +198,9 @@ with_delivery! {
         /// Keeps this many bytes of events for tracing messages.
         #[serde(skip_serializing_if = "Option::is_none")]
         trace_bytes: Option<u64>,
+        /// Default: `lz4`. An update that leaves it out keeps it.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        compression: Option<Compression>,
         /// Creates it with so many partitions; 1 means none. An update keeps the number.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[cfg_attr(test, schema(maximum = 1024))]
@@ -225,6 +233,7 @@ impl QueueSettings {
             retain: Some(Retain { until_done, for_ms, bytes, count, latest_per_key }),
             routes: Some(routes),
             trace_bytes: unless_default(stored.trace_bytes),
+            compression: Compression::of(stored.compression()),
             partitions: unless_default(partitions),
             ..Self::default()
         }
@@ -241,6 +250,7 @@ impl QueueSettings {
             on_full: OnFull::number(self.on_full),
             retain: command::Retain { until_done, for_ms, bytes, count, latest_per_key },
             trace_bytes: self.trace_bytes.unwrap_or(0),
+            compression: Compression::number(self.compression),
         };
         (settings, self.routes.unwrap_or_default())
     }

@@ -18,6 +18,9 @@ pub struct Stats {
     pub parked: u64,
     /// The size of the messages that are not done.
     pub bytes: u64,
+    /// Their size after compression. An estimate if the queue also stores other messages.
+    #[serde(default)]
+    pub stored_bytes: u64,
     /// The age of the oldest of them.
     pub oldest_age_ms: u64,
     /// Attached consumers. An HTTP receive counts while it waits or holds leases.
@@ -51,6 +54,7 @@ impl Stats {
             retrying: stat.retrying,
             parked: stat.parked,
             bytes: stat.bytes,
+            stored_bytes: stat.bytes - stat.saved_bytes,
             oldest_age_ms: stat.oldest_age_ms,
             consumers: stat.consumers.into(),
             published: stat.published,
@@ -73,6 +77,7 @@ impl Stats {
             retrying: self.retrying + other.retrying,
             parked: self.parked + other.parked,
             bytes: self.bytes + other.bytes,
+            stored_bytes: self.stored_bytes + other.stored_bytes,
             oldest_age_ms: self.oldest_age_ms.max(other.oldest_age_ms),
             consumers: self.consumers + other.consumers,
             published: self.published + other.published,

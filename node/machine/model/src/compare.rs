@@ -139,7 +139,7 @@ pub fn reads(store: &impl Read, naive: &Naive) -> Same {
         same("options", &(&declared.options, declared.consumers), &(&queue.declared.options, consumers))?;
         traces(store, name, queue)?;
         for (sub_name, sub) in &queue.subs {
-            let stat = read::stat(store, name.0, name.1, sub_name).map_err(failed)?;
+            let stat = uncompressed(read::stat(store, name.0, name.1, sub_name).map_err(failed)?);
             same(&format!("figures of {path}/{sub_name}"), &stat, &view::stat(queue, sub, naive))?;
             attached(store, naive, (name, sub_name), sub)?;
             peeks(store, naive, (name, sub_name), (queue, sub), None)?;
@@ -322,8 +322,14 @@ fn attached(
     same(&format!("consumers of {queue}/{name}"), &given, &expected)
 }
 
+/// The model stores plain messages. The machine's own checks verify the compressed sizes.
+fn uncompressed(stat: read::Stat) -> read::Stat {
+    read::Stat { saved_bytes: 0, ..stat }
+}
+
 fn queues_of(store: &impl Read, naive: &Naive, namespace: &str) -> Same {
-    let (listed, more) = read::queues(store, namespace, "", 0).map_err(failed)?;
+    let (mut listed, more) = read::queues(store, namespace, "", 0).map_err(failed)?;
+    listed.iter_mut().for_each(|queue| queue.stat = queue.stat.map(uncompressed));
     let info = |(path, row): (&String, &Queue)| QueueInfo {
         is_log: false,
         name: parts(path).1.into(),
@@ -341,7 +347,8 @@ fn queues_of(store: &impl Read, naive: &Naive, namespace: &str) -> Same {
 }
 
 fn subs(store: &impl Read, naive: &Naive, (namespace, name): (&str, &str), queue: &Queue) -> Same {
-    let listed = read::subs(store, namespace, name).map_err(failed)?;
+    let mut listed = read::subs(store, namespace, name).map_err(failed)?;
+    listed.iter_mut().for_each(|sub| sub.stat = uncompressed(sub.stat));
     let info = |(name, sub): (&String, &Sub)| SubInfo {
         options: sub.options.clone(),
         name: name.clone(),

@@ -97,10 +97,17 @@ pub(crate) fn queue_settings(given: &QueueSettings) -> Result<QueueSettings, Ref
     let on_full = when_full("on_full", given.on_full, has_limit)?.into();
     require(given.retain.for_ms <= TTL_MS_MAX, "retain")?;
     require(given.trace_bytes == 0 || (1 << 16..=1 << 30).contains(&given.trace_bytes), "trace_bytes")?;
+    require((0..=3).contains(&given.compression), "compression")?;
     let Retain { for_ms, bytes, count, latest_per_key, until_done } = given.retain;
     let is_bounded = latest_per_key || for_ms + bytes.min(1) + count.min(1) > 0;
     let retain = Retain { until_done: until_done || !is_bounded, ..given.retain };
     Ok(QueueSettings { on_full, retain, ..*given })
+}
+
+/// An existing queue keeps its compression unless another is chosen. The default is LZ4.
+pub(crate) fn keeping_compression(given: QueueSettings, existing: &QueueSettings) -> QueueSettings {
+    let is_same = given.compression == 0 || (given.compression, existing.compression) == (2, 0);
+    if is_same { QueueSettings { compression: existing.compression, ..given } } else { given }
 }
 
 fn when_full(field: &'static str, given: i32, has_limit: bool) -> Result<OnFull, Refusal> {

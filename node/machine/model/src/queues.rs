@@ -31,6 +31,7 @@ impl Naive {
             let is_same = |sub: &Sub| {
                 sub.settings == settings && sub.filter == filter && sub.forward == command.forward
             };
+            let queue = fields::keeping_compression(queue, &known.settings);
             let is_as_asked = known.settings == queue && known.routes == command.routes;
             if !known.subs.get("default").is_some_and(is_same) || !is_as_asked {
                 return Err(Refusal::QueueExists(command.name.clone()));
@@ -76,7 +77,7 @@ impl Naive {
     pub(crate) fn update(&mut self, command: &UpdateQueue) -> Outcome {
         let (now_ms, mut effects, owner) = (self.now_ms, Vec::new(), self.owner);
         let queue = self.queue(&command.namespace, &command.name)?;
-        let settings = fields::queue_settings(&command.queue)?;
+        let settings = fields::keeping_compression(fields::queue_settings(&command.queue)?, &queue.settings);
         fields::revision(command.revision, queue.revision)?;
         let has_order = queue.subs.values().any(|sub| sub.order() != Order::None);
         if settings.priorities && has_order {

@@ -135,6 +135,7 @@ pub fn stat(queue: &Queue, sub: &Sub, naive: &Naive) -> Stat {
         consumers: naive.consumers.values().filter(|row| (row.queue, row.sub) == (queue.id, sub.id)).count()
             as u32,
         counts: sub.counts,
+        saved_bytes: 0,
         pending_copies: naive.pending(queue.id).0,
         unseen: sub.open().filter(|row| row.at == At::Unseen).count() as u64,
     }

@@ -43,7 +43,7 @@ fn ids(store: &impl Read, id: QueueId) -> Result<(), String> {
 }
 
 pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Queue) -> Result<(), String> {
-    let mut end = 1;
+    let (mut end, mut compressed) = (1, (0, 0));
     let rows = scan(store, &key::of_queue(Table::Chunk, id))?;
     let bodies = scan(store, &key::of_queue(Table::Body, id))?.len();
     // Deleted chunks leave theirs to messages that are still to be forwarded.
@@ -65,7 +65,11 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Que
         ensure(XxHash3_128::oneshot(&stored) == chunk.content_hash(), || {
             format!("{id:?}: checksum mismatch in the message bodies at position {}", chunk.first)
         })?;
-        ensure(chunk.offset(end) == body.len(), || {
+        let plain = crate::compression::decompress(body.stored()).map_err(failed)?;
+        if let Some(bytes) = chunk.compressed_bytes() {
+            compressed = (compressed.0 + plain.len() as u64, compressed.1 + bytes);
+        }
+        ensure(chunk.offset(end) == plain.len(), || {
             format!("{id:?}: the message lengths at position {} do not match the stored bodies", chunk.first)
         })?;
         let now_ms = crate::read::now_ms(store).map_err(failed)?;
@@ -87,6 +91,9 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Que
             format!("{id:?}: the message block at {} is outside the retention limits", chunk.first)
         })?;
     }
+    ensure((queue.compressed_from, queue.compressed_to) == compressed, || {
+        format!("{id:?} miscounts its compressed bytes, which are {compressed:?}")
+    })?;
     ids(store, id)?;
     retain::check(store, view, id, queue)?;
     ensure(end <= queue.next_position, || format!("{id:?} has messages past its last position"))

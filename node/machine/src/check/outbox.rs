@@ -27,8 +27,8 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
             let body = store.get(&key::body(queue, first)).map_err(failed)?;
             let body =
                 body.map(|body| shared::join(store, queue, first, body)).transpose().map_err(failed)?;
-            let has_body =
-                body.is_some_and(|body| of.staged != 0 || body.len() as u64 >= u64::from(of.offset) + bytes);
+            let size = body.map(|body| crate::compression::plain_bytes(&body) as u64);
+            let has_body = size.is_some_and(|size| of.staged != 0 || size >= u64::from(of.offset) + bytes);
             ensure(has_body && key::outbox(&of)[..] == place[..], || {
                 format!("{of:?} has no body, or is in the wrong outbox")
             })?;

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 
-use super::{Batch, Op};
+use super::{Append, Batch, Op, Publish};
+use crate::compression::is_compressed;
 use crate::limits::JOINED_BYTES_MAX;
 use crate::versions::Unreadable;
 
@@ -24,30 +25,36 @@ pub(crate) struct Bodies {
 }
 
 /// The messages that a command publishes to one queue.
-struct Part<'a> {
-    queue: (&'a str, &'a str),
-    lengths: &'a [u32],
-    messages: &'a mut Bytes,
+pub(crate) struct Part<'a> {
+    /// Namespace and name.
+    pub(crate) queue: (&'a str, &'a str),
+    pub(crate) lengths: &'a [u32],
+    pub(crate) messages: &'a mut Bytes,
 }
 
-fn parts<'a>(ops: impl Iterator<Item = &'a mut Op>) -> Vec<Part<'a>> {
-    let mut parts = Vec::new();
-    for op in ops {
-        match op {
-            Op::Publish(one) => {
-                let queue = (&one.namespace[..], &one.queue[..]);
-                parts.push(Part { queue, lengths: &one.lengths, messages: &mut one.messages });
+impl Op {
+    /// The batches that it publishes.
+    pub(crate) fn batches(&mut self) -> impl Iterator<Item = Part<'_>> {
+        let (single, namespace, several) = match self {
+            Op::Publish(Publish { namespace, queue, lengths, messages, .. })
+            | Op::Append(Append { namespace, queue, lengths, messages, .. }) => {
+                (Some(Part { queue: (namespace, queue), lengths, messages }), "", Default::default())
             }
-            Op::Transact(one) => {
-                for to in &mut one.publish {
-                    let queue = (&one.namespace[..], &to.queue[..]);
-                    parts.push(Part { queue, lengths: &to.lengths, messages: &mut to.messages });
-                }
-            }
-            _ => {}
-        }
+            Op::Transact(one) => (None, &one.namespace[..], &mut one.publish[..]),
+            _ => (None, "", Default::default()),
+        };
+        let each = several.iter_mut().map(move |to| Part {
+            queue: (namespace, &to.queue),
+            lengths: &to.lengths,
+            messages: &mut to.messages,
+        });
+        single.into_iter().chain(each)
     }
-    parts
+}
+
+/// Appends to a log never share a chunk, and have no place.
+fn parts<'a>(ops: impl Iterator<Item = &'a mut Op>) -> Vec<Part<'a>> {
+    ops.filter(|op| !matches!(op, Op::Append(_))).flat_map(Op::batches).collect()
 }
 
 impl Part<'_> {
@@ -55,9 +62,12 @@ impl Part<'_> {
         self.lengths.iter().copied().map(u64::from).sum()
     }
 
-    /// Messages that contradict their lengths stay in the command, which is refused for that.
+    /// Messages that contradict their lengths stay in the command, which is refused for that. Compressed
+    /// ones stay too, because they get a chunk of their own.
     fn may_join(&self) -> bool {
-        (1..=JOINED_BYTES_MAX / 2).contains(&self.messages.len()) && self.len() == self.messages.len() as u64
+        (1..=JOINED_BYTES_MAX / 2).contains(&self.messages.len())
+            && self.len() == self.messages.len() as u64
+            && !is_compressed(self.messages)
     }
 }
 

@@ -48,7 +48,7 @@ pub use partition::{
 };
 pub use producer::{CloseProducer, OpenProducer, Publish};
 pub use queue::{CreateQueue, DeleteQueue, Purge, UpdateQueue};
-pub use settings::{OnExhausted, OnFull, Order, QueueSettings, Retain, Settings};
+pub use settings::{Compression, OnExhausted, OnFull, Order, QueueSettings, Retain, Settings};
 pub use size::Measured;
 pub use subscription::{
     CreateSub, DeleteSub, Filter, Pause, Seek, SetSubOptions, Start, StartKind, SubOptions, UpdateSub,

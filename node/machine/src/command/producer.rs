@@ -58,7 +58,8 @@ pub struct Publish {
     /// Encoded length of each message in `messages`.
     #[prost(uint32, repeated, tag = "7")]
     pub lengths: Vec<u32>,
-    /// The messages, each an encoded [`crate::message::Message`], back to back.
+    /// The messages, each an encoded [`crate::message::Message`], back to back. The leader may have
+    /// [compressed](crate::compression) them.
     #[prost(bytes = "bytes", tag = "8")]
     pub messages: Bytes,
     /// What there is in any of them besides the body, as [`crate::message::attributes`] of each or-ed

@@ -24,6 +24,34 @@ pub struct QueueSettings {
     /// How many bytes its trace may have.
     #[prost(uint64, tag = "7")]
     pub trace_bytes: u64,
+    /// A [`Compression`]. A command that leaves it unspecified keeps that of an existing queue. Since version 6.
+    #[prost(enumeration = "Compression", tag = "8")]
+    pub compression: i32,
+}
+
+impl QueueSettings {
+    /// With the compression of the existing queue, unless they ask for another.
+    pub(crate) fn for_existing(self, existing: &Self) -> Self {
+        let keeps = match (self.compression(), existing.compression()) {
+            (Compression::Unspecified, _) | (Compression::Lz4, Compression::Unspecified) => existing,
+            _ => &self,
+        };
+        Self { compression: keeps.compression, ..self }
+    }
+}
+
+/// How the leader compresses the batches that are published to a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+pub enum Compression {
+    /// The default: [`Compression::Lz4`].
+    Unspecified = 0,
+    /// Batches are stored as they are.
+    None = 1,
+    /// Fast.
+    Lz4 = 2,
+    /// Smaller, for more CPU time.
+    Zstd = 3,
 }
 
 /// When messages leave the disk: the batches in which they were published, each as a whole. `for_ms`,

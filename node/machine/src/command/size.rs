@@ -4,7 +4,8 @@ use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 
-use super::{Batch, Bodies, Command, Op};
+use super::{Batch, Bodies, Command, Compression, Op};
+use crate::compression::{Policy, compress};
 use crate::limits::{COMMAND_BYTES_MAX, ENTRY_HEAD_BYTES_MAX};
 use crate::reply::Refusal;
 use crate::versions::BATCHED;
@@ -43,6 +44,28 @@ impl Measured {
     /// Rows that it may touch: see [`Op::weight`].
     pub fn weight(&self) -> u64 {
         self.weight
+    }
+
+    /// Compresses the batches that it publishes. `setting` gets the namespace and queue of each, with its
+    /// lengths and bytes. Only the entries of [version 6](crate::versions::OUTBOXES) may hold the result.
+    pub fn compress(
+        &mut self,
+        policy: Policy,
+        mut setting: impl FnMut((&str, &str), &[u32], &Bytes) -> Compression,
+    ) {
+        let Some(op) = self.command.op.as_mut().filter(|_| self.bytes >= policy.batch_bytes_min) else {
+            return;
+        };
+        let mut is_changed = false;
+        for part in op.batches().filter(|part| part.messages.len() >= policy.batch_bytes_min) {
+            let setting = setting(part.queue, part.lengths, part.messages);
+            if let Some(compressed) = compress(setting, policy, part.lengths, part.messages) {
+                (*part.messages, is_changed) = (compressed, true);
+            }
+        }
+        if is_changed {
+            self.bytes = self.command.encoded_len();
+        }
     }
 
     /// The command itself.

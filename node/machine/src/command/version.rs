@@ -2,7 +2,8 @@
 
 use quorate_terms::names::is_name;
 
-use super::{Condition, DeclareQueue, Forward, Op, PutNamespace, Settle, Transact};
+use super::{Condition, CreateQueue, DeclareQueue, Forward, Op, PutNamespace, Settle, Transact, UpdateQueue};
+use crate::compression::is_compressed;
 use crate::limits::{NAME_BYTES_MAX, REASON_BYTES_MAX};
 use crate::reply::Refusal;
 
@@ -35,6 +36,15 @@ impl Op {
     /// [`Refusal::Invalid`], which says to finalize the upgrade.
     pub fn check_before_outboxes(&self) -> Result<(), Refusal> {
         let what = match self {
+            Op::CreateQueue(CreateQueue { queue, .. })
+            | Op::DeclareQueue(DeclareQueue { create: CreateQueue { queue, .. }, .. })
+            | Op::UpdateQueue(UpdateQueue { queue, .. })
+                if queue.compression != 0 =>
+            {
+                "compression"
+            }
+            Op::Publish(one) if is_compressed(&one.messages) => "compression",
+            Op::Transact(one) if one.publish.iter().any(|to| is_compressed(&to.messages)) => "compression",
             Op::DeclareQueue(one) if one.replace => "changing a queue's options",
             Op::DeclareQueue(DeclareQueue { options, .. })
                 if options.ready_limit.is_some() || options.single_active || options.normal_priority != 0 =>

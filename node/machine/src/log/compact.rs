@@ -129,7 +129,7 @@ pub(crate) fn keys(
 ) -> Result<Vec<(u64, u128, bool)>, StoreError> {
     let (body, mut found) = (chunk::body(rows, id, chunk)?, Vec::new());
     for position in positions {
-        let fields = RecordFields::of(chunk.message(&body, position)?);
+        let fields = RecordFields::of(chunk.head(&body, position)?);
         found.extend(fields.has_key().then(|| (position, hash_of(&fields.key), fields.has_null_body)));
     }
     Ok(found)
@@ -213,7 +213,7 @@ fn split<S: Store>(
     let kept = Vec::from_iter((chunk.first..chunk.end()).filter(|at| !info.is_removed(at - chunk.first)));
     for stretch in kept.chunk_by(|one, next| one + 1 == *next) {
         let (first, end) = (stretch[0], stretch[0] + stretch.len() as u64);
-        let bytes = Bytes::copy_from_slice(&body[chunk.offset(first)..chunk.offset(end)]);
+        let bytes = Bytes::copy_from_slice(&chunk.stretch(&body, first, end)?);
         let lengths = Vec::from_iter(stretch.iter().map(|at| chunk.bytes(*at, at + 1) as u32));
         let lanes = stretch.iter().filter(|_| chunk.has(KEYED)).map(|at| chunk.lane(*at)).collect();
         let columns = Columns { lanes, forwarded: chunk.was_forwarded(), ..Columns::default() };

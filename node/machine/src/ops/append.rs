@@ -4,19 +4,17 @@
 //! therefore splits the chunk. Messages that need their own rows are also split into several chunks, because
 //! those rows are all deleted together with their chunk.
 
-use std::borrow::Cow;
-
-use bytes::{Bytes, BytesMut};
-use prost::Message as _;
 use quorate_simpoint::{Bug, local_clock_ms, planted};
 
 use super::deferred;
+use super::messages::Messages;
 use super::split::{self, Split};
-use crate::command::{Parcel, QueueSettings};
+use crate::command::QueueSettings;
+use crate::compression::Body;
 use crate::error::Stop;
 use crate::limits::{CHUNK_MESSAGES_WITH_ROWS_MAX, PRIORITY_MAX, PUBLISH_MESSAGES_MAX};
-use crate::message::{DELAYED, EXPIRES, IDENTIFIED, KEYED, Message, PRIORITISED, attributes};
-use crate::reply::{PositionRun, Refusal};
+use crate::message::{DELAYED, EXPIRES, IDENTIFIED, KEYED, PRIORITISED};
+use crate::reply::PositionRun;
 use crate::store::{Store, StoreError};
 use crate::subs::capacity::{check_room, is_excepted, is_oversized, make_room};
 use crate::subs::chunks::{expiries, note_expiry};
@@ -25,109 +23,10 @@ use crate::subs::skip::skip_lost;
 use crate::subs::{ready_limit, retain, sweep, trace};
 use crate::tables::chunk::{Chunk, Columns};
 use crate::tables::hash::{hash_of, id_of, lane_of};
-use crate::tables::row::{self, Link};
+use crate::tables::row;
 use crate::tables::{EventKind, QueueId, key};
 use crate::tx::Tx;
 use crate::{ids, log, shared};
-
-/// Messages for a queue: their encoded lengths, their bytes back to back, and what there is in any of them.
-#[derive(Clone, Copy)]
-pub(super) struct Messages<'a> {
-    pub(super) lengths: &'a [u32],
-    pub(super) bytes: &'a Bytes,
-    pub(super) attributes: u32,
-    /// The session that they are published in; 0: none.
-    pub(super) producer: u64,
-    /// A forward rule publishes them.
-    pub(super) forwarded: bool,
-    /// They were accepted earlier, so backpressure does not apply to them.
-    pub(super) is_copy: bool,
-    /// They are one message, whose shared body is missing from `lengths` and `bytes`.
-    pub(super) link: Option<Link>,
-}
-
-impl<'a> Messages<'a> {
-    /// As a client publishes them.
-    pub(super) fn new(lengths: &'a [u32], bytes: &'a Bytes, attributes: u32, producer: u64) -> Self {
-        Self { lengths, bytes, attributes, producer, forwarded: false, is_copy: false, link: None }
-    }
-
-    /// A part of them, published in the same way.
-    fn like<'p>(self, part: &'p Parcel) -> Messages<'p>
-    where
-        'a: 'p,
-    {
-        Messages { lengths: &part.lengths, bytes: &part.messages, attributes: part.attributes, ..self }
-    }
-
-    fn omitted(&self) -> u32 {
-        self.link.map_or(0, Link::omitted)
-    }
-
-    /// The lengths with a shared body.
-    fn whole_lengths(&self) -> Cow<'a, [u32]> {
-        match self.link {
-            Some(link) => self.lengths.iter().map(|length| length + link.omitted()).collect(),
-            None => self.lengths.into(),
-        }
-    }
-
-    fn body_sizes(&self) -> Vec<u32> {
-        self.each().map(|message| self.link.map_or(message.body.len() as u32, |link| link.bytes)).collect()
-    }
-
-    /// Whether a queue takes what is special about them.
-    pub(super) fn check_attributes<S: Store>(&self, tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), Stop> {
-        if self.attributes & PRIORITISED != 0 && !tx.queue(queue)?.settings.priorities {
-            let problem = "priorities are not enabled in the queue's settings";
-            return Err(Refusal::Invalid { field: "priority", problem: problem.into() }.into());
-        }
-        let row = tx.queue(queue)?;
-        // Compaction leaves a copy without a key alone, which is better than blocking its outbox.
-        let is_compacted = !self.is_copy && row.log.is_some_and(|log| log.compaction.is_some());
-        let keys_only = row.settings.retain.latest_per_key || is_compacted;
-        if keys_only && self.each().any(|message| message.key.is_empty()) {
-            let problem = "required, because the queue retains the latest message per key";
-            return Err(Refusal::Invalid { field: "key", problem: problem.into() }.into());
-        }
-        Ok(())
-    }
-
-    /// Some of the messages, by their numbers in ascending order: lengths, bytes and attributes. They are
-    /// copied: a chunk is one stretch of bytes. `offsets`: see [`Messages::offsets`].
-    pub(super) fn some(&self, numbers: &[usize], offsets: &[usize]) -> (Vec<u32>, Bytes, u32) {
-        let (mut lengths, mut bytes, mut found) = (Vec::new(), BytesMut::new(), 0);
-        for at in numbers.iter().copied() {
-            let end = offsets[at] + self.lengths[at] as usize;
-            let one = self.bytes.slice(offsets[at]..end);
-            lengths.push(self.lengths[at]);
-            bytes.extend_from_slice(&one);
-            found |= attributes(&Message::decode(one).unwrap_or_default());
-        }
-        (lengths, bytes.freeze(), found)
-    }
-
-    /// Where each message begins.
-    pub(super) fn offsets(&self) -> Vec<usize> {
-        let next = |at: &mut usize, length: &u32| {
-            let begin = *at;
-            *at += *length as usize;
-            Some(begin)
-        };
-        self.lengths.iter().scan(0, next).collect()
-    }
-
-    /// Each message as it was handed in. What cannot be read was not admitted; it has nothing.
-    pub(super) fn each(&self) -> impl Iterator<Item = Message> {
-        let mut at = 0;
-        self.lengths.iter().map(move |length| {
-            let end = at + *length as usize;
-            let message = Message::decode(self.bytes.slice(at..end)).unwrap_or_default();
-            at = end;
-            message
-        })
-    }
-}
 
 /// Messages that may enter a queue.
 pub(super) struct Plan<'a> {
@@ -176,7 +75,7 @@ fn admit<S: Store>(
 ) -> Result<Vec<Option<u64>>, Stop> {
     let mut known = Vec::new();
     if messages.attributes & IDENTIFIED != 0 {
-        let ids: Vec<u128> = messages.each().map(|message| id_of(&message.id)).collect();
+        let ids: Vec<u128> = messages.heads().map(|message| id_of(&message.id)).collect();
         known = ids::resolve(tx, queue, &ids)?;
     }
     let fresh = |all: &[u32]| -> Vec<u32> {
@@ -207,12 +106,15 @@ impl Plan<'_> {
         }
         if !known.is_empty() && tx.queue(queue)?.status_bytes > 0 {
             for (message, _) in
-                messages.each().zip(&known).filter(|(one, at)| at.is_none() && !one.id.is_empty())
+                messages.heads().zip(&known).filter(|(one, at)| at.is_none() && !one.id.is_empty())
             {
                 crate::subs::status::supersede(tx, queue, id_of(&message.id))?;
             }
         }
-        let Messages { lengths, bytes, attributes, .. } = messages;
+        // Duplicates cut through blocks.
+        let is_cut = known.iter().any(Option::is_some) && known.iter().any(Option::is_none);
+        let plain = if is_cut { Some(messages.plain(tx)?) } else { None };
+        let Messages { lengths, attributes, .. } = messages;
         let (mut positions, mut superseded, mut at, mut offset) = (Vec::new(), Vec::new(), 0, 0);
         let row = tx.queue(queue)?;
         let have_rows = attributes & (IDENTIFIED | EXPIRES) != 0
@@ -229,7 +131,10 @@ impl Plan<'_> {
             let new = known.iter().skip(at).take_while(|known| known.is_none()).count();
             let end = if known.is_empty() { lengths.len() } else { at + new }.min(at + longest);
             let size: usize = lengths[at..end].iter().map(|length| *length as usize).sum();
-            let slice = bytes.slice(offset..offset + size);
+            let slice = match &plain {
+                Some(plain) => plain.slice(offset..offset + size),
+                None => messages.slice(at..end)?,
+            };
             let part = Messages { lengths: &lengths[at..end], bytes: &slice, ..messages };
             let (first, older) = write(tx, queue, part)?;
             superseded.extend(older);
@@ -242,7 +147,7 @@ impl Plan<'_> {
             // It would drop everything, itself included.
             if !is_oversized(tx, queue, lengths) {
                 ready_limit::make_room(tx, queue, count as u64)?;
-                make_room(tx, queue, (count as u64, bytes.len() as u64 + u64::from(messages.omitted())))?;
+                make_room(tx, queue, (count as u64, messages.size() + u64::from(messages.omitted())))?;
             }
             superseded.sort_unstable();
             sweep::after_publish(tx, queue, &superseded)?;
@@ -272,7 +177,8 @@ pub(super) fn write<S: Store>(
     skip_lost(tx, id)?;
     let all = (tx.queue(id)?.next_position, lengths.len() as u64);
     trace::note_all(tx, id, all, EventKind::Published, producer)?;
-    tx.namespace(id.namespace)?.bytes += bytes.len() as u64;
+    let size = messages.size();
+    tx.namespace(id.namespace)?.bytes += size;
     let priority_max = if tx.version >= crate::versions::EXCHANGES { PRIORITY_MAX } else { 9 };
     let queue = tx.queue(id)?;
     let columns = columns(messages, published_at_ms, &queue.settings, priority_max);
@@ -280,7 +186,11 @@ pub(super) fn write<S: Store>(
         Chunk::encode(published_at_ms, queue.bytes_published, &messages.whole_lengths(), bytes, &columns);
     let first_position = queue.next_position;
     queue.next_position += lengths.len() as u64;
-    queue.bytes_published += bytes.len() as u64 + u64::from(messages.omitted());
+    queue.bytes_published += size + u64::from(messages.omitted());
+    if messages.is_compressed() {
+        queue.compressed_from += size;
+        queue.compressed_to += bytes.len() as u64;
+    }
     let key = key::chunk(id, first_position);
     let chunk = Chunk::decode(&key, row.clone())?;
     tx.rows.insert(&key, row)?;
@@ -299,7 +209,7 @@ pub(super) fn write<S: Store>(
     }
     let superseded = retain::note_latest(tx, id, &chunk)?;
     log::note(tx, id, &chunk)?;
-    look_at_new(tx, id, &chunk, bytes)?;
+    look_at_new(tx, id, &chunk, &Body::new(bytes.clone()))?;
     Ok((first_position, superseded))
 }
 
@@ -315,7 +225,7 @@ fn columns(messages: Messages<'_>, now_ms: u64, settings: &QueueSettings, priori
         return columns;
     }
     let expire = attributes & EXPIRES != 0 || ttl_ms != 0;
-    for message in messages.each() {
+    for message in messages.heads() {
         let due_ms = now_ms.max(match message.delay_ms {
             0 => message.deliver_at_ms,
             delay_ms => now_ms.saturating_add(delay_ms),

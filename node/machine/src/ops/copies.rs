@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::append::{self, Messages};
+use super::append;
+use super::messages::Messages;
 use crate::command::Publish;
 use crate::error::Stop;
 use crate::exchanges::options::Adapter;
@@ -24,6 +25,8 @@ pub(super) struct Copies {
     all: Vec<One>,
     /// The batch in the entry, if they come from one.
     batch: Bytes,
+    /// The lengths of its messages while it is compressed. `all` then has only their heads.
+    compressed: Option<Vec<u32>>,
     producer: u64,
     is_dead_letter: bool,
     /// They were accepted by an earlier command.
@@ -53,12 +56,24 @@ impl One {
 impl Copies {
     pub(super) fn of_batch(namespace: u32, batch: Messages<'_>) -> Self {
         let one = |((decoded, offset), length): ((Message, usize), &u32)| {
-            let encoded = batch.bytes.slice(offset..offset + *length as usize);
+            let end = offset + *length as usize;
+            let encoded = if batch.is_compressed() { Bytes::new() } else { batch.bytes.slice(offset..end) };
             One { decoded, stored: StagedMessage { encoded, link: None }, offset: Some(offset) }
         };
-        let all = batch.each().zip(batch.offsets()).zip(batch.lengths).map(one).collect();
+        let all = batch.heads().zip(batch.offsets()).zip(batch.lengths).map(one).collect();
         let Messages { producer, is_copy, .. } = batch;
-        Self { namespace, all, batch: batch.bytes.clone(), producer, is_copy, ..Self::default() }
+        let compressed = batch.is_compressed().then(|| batch.lengths.to_vec());
+        Self { namespace, all, batch: batch.bytes.clone(), compressed, producer, is_copy, ..Self::default() }
+    }
+
+    /// Call before a message is changed, or stored apart from the others.
+    fn decompress<S: Store>(&mut self, tx: &Tx<'_, S>) -> Result<(), StoreError> {
+        if let Some(lengths) = self.compressed.take() {
+            let batch =
+                Messages { is_copy: self.is_copy, ..Messages::new(&lengths, &self.batch, 0, self.producer) };
+            *self = Self::of_batch(self.namespace, Messages { bytes: &batch.plain(tx)?, ..batch });
+        }
+        Ok(())
     }
 
     /// `queues`: how many get it.
@@ -98,6 +113,9 @@ impl Copies {
         queues: usize,
         delay_ms: Option<u64>,
     ) -> Result<(), StoreError> {
+        if delay_ms.is_some() || queues > 1 && self.length(number as u32) as usize >= SHARED_BYTES_MIN {
+            self.decompress(tx)?;
+        }
         let message = &mut self.all[number].decoded;
         // If the quota has no room for the body, each queue refuses the whole message.
         let fits = queues > 1
@@ -117,25 +135,30 @@ impl Copies {
 
     /// Appends the messages with these ascending indexes, all or none.
     pub(super) fn append<S: Store>(
-        &self,
+        &mut self,
         tx: &mut Tx<'_, S>,
         id: QueueId,
         adapter: &Adapter,
         some: &[u32],
     ) -> Result<Vec<PositionRun>, Stop> {
+        let is_unchanged = || self.messages().all(|message| adapter.adapt(message).is_none());
+        if self.compressed.is_some() && !(some.len() == self.all.len() && is_unchanged()) {
+            self.decompress(tx)?;
+        }
         let each = || some.iter().map(|at| &self.all[*at as usize]);
         let adapted: Vec<Option<Message>> = each().map(|one| adapter.adapt(&one.decoded)).collect();
         let first = &self.all[some[0] as usize];
         let is_slice = (some[some.len() - 1] - some[0]) as usize + 1 == some.len()
             && each().zip(&adapted).all(|(one, adapted)| one.offset.is_some() && adapted.is_none());
-        let (lengths, bytes) = match first.offset.filter(|_| is_slice) {
+        let (lengths, bytes) = match (&self.compressed, first.offset.filter(|_| is_slice)) {
             // A slice of the entry stays in the log, however many queues get it.
-            Some(from) => {
+            (Some(lengths), _) => (lengths.clone(), self.batch.clone()),
+            (None, Some(from)) => {
                 let lengths: Vec<u32> = each().map(|one| one.stored.encoded.len() as u32).collect();
                 let to = from + lengths.iter().sum::<u32>() as usize;
                 (lengths, self.batch.slice(from..to))
             }
-            None => {
+            (None, None) => {
                 let encode = |(one, adapted): (&One, &Option<Message>)| {
                     adapted
                         .as_ref()
@@ -161,17 +184,20 @@ impl Copies {
     /// Encoded length of a message, with its body.
     pub(super) fn length(&self, number: u32) -> u32 {
         let StagedMessage { encoded, link } = &self.all[number as usize].stored;
-        encoded.len() as u32 + link.map_or(0, Link::omitted)
+        let plain = || encoded.len() as u32 + link.map_or(0, Link::omitted);
+        self.compressed.as_ref().map_or_else(plain, |lengths| lengths[number as usize])
     }
 
     /// What staging them adds to the namespace's bytes, roughly.
     pub(super) fn unshared_bytes(&self) -> u64 {
-        self.all.iter().map(|one| one.stored.encoded.len() as u64).sum()
+        let plain = || self.all.iter().map(|one| one.stored.encoded.len()).sum();
+        self.compressed.as_deref().map_or_else(plain, crate::compression::total) as u64
     }
 
     /// Stores them for later entries, unless they are stored already.
     pub(super) fn stage<S: Store>(&mut self, tx: &mut Tx<'_, S>) -> Result<u64, StoreError> {
         if self.staged == 0 {
+            self.decompress(tx)?;
             let staged = Staged { messages: self.all.iter().map(|one| one.stored.clone()).collect() };
             self.staged =
                 shared::create(tx, self.namespace, staged.encode_to_vec().into(), self.bodies().collect())?;

@@ -75,6 +75,7 @@ fn again<S: Store>(
         && known.as_ref() == filter
         && forward::of(&tx.rows, sub)? == command.forward;
     let row = tx.queue(id)?;
+    let queue = queue.for_existing(&row.settings);
     if !same || row.settings != queue {
         return Err(other().into());
     }

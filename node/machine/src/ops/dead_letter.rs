@@ -46,8 +46,8 @@ pub(super) fn publish<S: Store>(
     let mut permits =
         |tx: &Tx<'_, S>, queue: &str| permits(tx, if to.exchange.is_empty() { queue } else { &to.exchange });
     if !keeps {
-        let copies = Copies::of_dead_letter(tx, of.namespace, copy, working.len())?;
-        return store_or_drop(tx, &copies, (&working, &visited), until, permits);
+        let mut copies = Copies::of_dead_letter(tx, of.namespace, copy, working.len())?;
+        return store_or_drop(tx, &mut copies, (&working, &visited), until, permits);
     }
     if working.is_empty() && stopped.is_empty() && !has_waited && drops_unroutable(tx, of)? {
         return Ok(Sent::Dropped(Blocked::Unroutable.as_reason()));
@@ -123,7 +123,7 @@ fn spread<S: Store>(
 /// Entries before version 6 drop the copies that they cannot store.
 fn store_or_drop<S: Store>(
     tx: &mut Tx<'_, S>,
-    copies: &Copies,
+    copies: &mut Copies,
     (targets, visited): (&[(String, QueueId)], &[String]),
     until: u64,
     mut permits: impl FnMut(&Tx<'_, S>, &str) -> Result<bool, StoreError>,

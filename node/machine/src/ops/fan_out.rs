@@ -168,7 +168,7 @@ fn waiting_class<S: Store>(
 
 fn store<S: Store>(
     tx: &mut Tx<'_, S>,
-    copies: &Copies,
+    copies: &mut Copies,
     (of, id): (&Unsent, QueueId),
     numbers: &[u32],
 ) -> Result<Sent, StoreError> {

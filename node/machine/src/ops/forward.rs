@@ -10,6 +10,7 @@ use quorate_simpoint::{Bug, planted};
 
 use super::copies::Copies;
 use super::{dead_letter, fan_out, forward_rule, retry_copies};
+use crate::compression::{self, Body};
 use crate::limits::{FORWARD_ROWS_MIN, FORWARDS_WAITING_MAX};
 use crate::message::Message;
 use crate::owner::Owners;
@@ -151,7 +152,7 @@ pub(super) struct Copier {
     /// Events of this entry that are not handled yet. A copy can cause more.
     fresh: VecDeque<Unsent>,
     /// The body that was read last: consecutive messages mostly share one.
-    body: Option<(QueueId, u64, Bytes)>,
+    body: Option<(QueueId, u64, Body)>,
     /// The staged messages that were read last.
     staged: Copies,
 }
@@ -212,7 +213,7 @@ impl Copier {
         if of.dead_letter.is_none() && !permits(tx, &of.to)? {
             return Ok(Sent::Blocked(Blocked::NotPermitted));
         }
-        let message = self.read(&tx.rows, of, number)?;
+        let message = self.read(tx, of, number)?;
         let sent = match &of.dead_letter {
             Some(to) => dead_letter::publish(tx, (of, number), to, &message, has_waited, permits)?,
             None => forward_rule::publish(tx, of, of.first_position + number as u64, message)?,
@@ -221,27 +222,28 @@ impl Copier {
         Ok(sent)
     }
 
-    fn read(&mut self, rows: &impl Read, of: &Unsent, number: usize) -> Result<Message, StoreError> {
+    fn read<S: Store>(&mut self, tx: &Tx<'_, S>, of: &Unsent, number: usize) -> Result<Message, StoreError> {
         let (queue, chunk) = (of.source(), of.chunk);
-        let body = match &self.body {
-            Some((known, first, body)) if (*known, *first) == (queue, chunk) => body.clone(),
+        let body = match self.body.take() {
+            Some((known, first, body)) if (known, first) == (queue, chunk) => body,
             _ => {
                 let missing =
                     || StoreError(format!("{queue:?}: missing body at {chunk} for a pending forward"));
-                let mut body = rows.get(&key::body(queue, chunk))?.ok_or_else(missing)?;
-                if (body.len() as u64) < of.bytes(1) {
-                    body = shared::join(rows, queue, chunk, body)?;
+                let mut body = tx.rows.get(&key::body(queue, chunk))?.ok_or_else(missing)?;
+                let size = compression::plain_bytes(&body);
+                // Decompressing it counts like reading the plain row.
+                tx.rows.work((size.saturating_sub(body.len()) / crate::limits::LONG_ROW_BYTES) as u64);
+                if (size as u64) < of.bytes(1) {
+                    body = shared::join(&tx.rows, queue, chunk, body)?;
                 }
-                self.body = Some((queue, chunk, body.clone()));
-                body
+                Body::new(body)
             }
         };
         let begin = of.offset as usize + of.bytes(number) as usize;
-        let bytes = body.get(begin..begin + of.lengths[number] as usize);
-        let bytes =
-            bytes.ok_or_else(|| StoreError(format!("{queue:?}: the body at {chunk} is too short")))?;
+        let bytes = body.plain(begin..begin + of.lengths[number] as usize)?;
+        self.body = Some((queue, chunk, body));
         // What cannot be read was not admitted.
-        Ok(Message::decode(body.slice_ref(bytes)).unwrap_or_default())
+        Ok(Message::decode(bytes).unwrap_or_default())
     }
 }
 

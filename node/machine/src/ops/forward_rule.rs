@@ -3,8 +3,9 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::append::{self, Messages};
+use super::append;
 use super::forward::Sent;
+use super::messages::Messages;
 use super::split;
 use crate::command::ForwardOn;
 use crate::error::Stop;

@@ -3,8 +3,9 @@
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
 
-use super::append::{self, Messages};
+use super::append;
 use super::log_queue;
+use super::messages::Messages;
 use crate::command::{Append, Mark, Marker, OnFull, Sequence};
 use crate::error::{Done, Stop};
 use crate::limits::{APPENDER_BATCHES, APPENDER_TTL_MS, PUBLISH_MESSAGES_MAX};

@@ -28,6 +28,7 @@ mod lifetime;
 mod log_append;
 mod log_queue;
 mod lost_definitions;
+mod messages;
 mod open_producer;
 mod partition_queue;
 mod producer_session;

@@ -7,7 +7,8 @@
 use prost::Message as _;
 use quorate_simpoint::{Bug, planted};
 
-use super::append::{self, Messages, push};
+use super::append::{self, push};
+use super::messages::Messages;
 use super::producer_session::{current, current_in};
 use crate::command::Publish;
 use crate::error::{Done, Stop};
@@ -35,11 +36,11 @@ pub(crate) fn publish<S: Store>(tx: &mut Tx<'_, S>, command: Publish) -> Done {
     }
     let known = check_session(tx, id.namespace, &command)?;
     let (mut positions, earlier) = receipts(tx, id, &command, known)?;
-    let skipped: usize = lengths[..known as usize].iter().map(|length| *length as usize).sum();
-    let (again, rest) = (bytes.slice(..skipped), bytes.slice(skipped..));
+    let rest = all.slice(known as usize..lengths.len())?;
     let plan =
         append::plan_or_defer(tx, id, Messages { lengths: &lengths[known as usize..], bytes: &rest, ..all })?;
     if planted(Bug::DedupIgnored) && known > 0 {
+        let again = all.slice(0..known as usize)?;
         append::write(tx, id, Messages { lengths: &lengths[..known as usize], bytes: &again, ..all })?;
     }
 

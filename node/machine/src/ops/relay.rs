@@ -6,9 +6,10 @@
 use prost::Message as _;
 use quorate_simpoint::{Bug, planted};
 
-use super::append::{self, Messages};
+use super::append;
 use super::copies::Copies;
 use super::lost_definitions;
+use super::messages::Messages;
 use crate::command::{Cargo, Definition, Parcel, PublishTo, Relay, Transact};
 use crate::error::{Done, Stop};
 use crate::exchanges::options::Adapter;

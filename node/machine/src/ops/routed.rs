@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_terms::partitions;
 use quorate_terms::routing::EXCHANGES;
 
-use super::append::Messages;
 use super::bounds::Bounds;
 use super::copies::Copies;
+use super::messages::Messages;
 use super::{fan_out, split};
 use crate::command::{ExchangeRoute, Parcel, PublishTo, Tolerance, Transact};
 use crate::error::Stop;
@@ -101,6 +101,7 @@ fn pass<S: Store>(
     let all = Messages::new(&own.lengths, &own.messages, own.attributes, 0);
     let first = count(earlier.iter().filter(|batch| batch.queue == EXCHANGES));
     let (offsets, mut is_routed) = (all.offsets(), vec![false; own.lengths.len()]);
+    let plain = all.plain(tx)?;
     // Queues that get the same messages share their bytes.
     let mut parcels = BTreeMap::<Vec<usize>, StoredParcel>::new();
     for ExchangeRoute { queue, numbers, id } in &command.exchange_routes {
@@ -112,7 +113,7 @@ fn pass<S: Store>(
         }
         some.iter().for_each(|at| is_routed[*at] = true);
         let stored = parcels.entry(some.clone()).or_insert_with(|| {
-            let (lengths, messages, attributes) = all.some(&some, &offsets);
+            let (lengths, messages, attributes) = all.some(&plain, &some, &offsets);
             let parcel = Parcel { lengths, messages, attributes, is_routed: true, ..Parcel::default() };
             StoredParcel { parcel, ..StoredParcel::default() }
         });
@@ -123,7 +124,7 @@ fn pass<S: Store>(
         let positions = vec![PositionRun { first_position: 0, count: some.len() as u32, duplicate: false }];
         done.published.push(Placed { queue: queue.clone(), positions, nth });
     }
-    for ((at, message), _) in (count(earlier)..).zip(all.each()).zip(is_routed).filter(|(_, is)| !is) {
+    for ((at, message), _) in (count(earlier)..).zip(all.heads()).zip(is_routed).filter(|(_, is)| !is) {
         if command.tolerance() == Tolerance::None {
             return Err(Refusal::Unroutable(message.routing_keys()[0].to_string()).into());
         }

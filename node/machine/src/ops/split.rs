@@ -7,7 +7,8 @@ use prost::Message as _;
 use quorate_terms::partitions;
 use quorate_terms::routing::EXCHANGES;
 
-use super::append::{self, Messages};
+use super::append;
+use super::messages::Messages;
 use crate::command::{Cargo, Condition, IDEMPOTENCY_PREFIX, Parcel, PublishTo, Transact};
 use crate::error::Stop;
 use crate::message::{ASSIGNED, IDENTIFIED, KEYED, Message};
@@ -52,7 +53,7 @@ pub(super) fn homes<S: Store>(
         return Ok(None);
     }
     let (mut homes, mut is_rotated) = (Vec::with_capacity(messages.lengths.len()), false);
-    for message in messages.each() {
+    for message in messages.heads() {
         let home = match message.partition {
             Some(given) if given >= *count && !messages.is_copy && tx.placing != Placing::Passing => {
                 let problem = Problem::NotWithin { found: given.into(), min: 0, max: u64::from(count - 1) };
@@ -80,10 +81,13 @@ pub(super) fn plan<S: Store>(
     let offsets = messages.offsets();
     let stays = homes.iter().map(|home| *home == own).collect();
     let mut split = Split { stays, local: Parcel::default(), foreign: Vec::new(), is_rotated };
+    // Outboxes hold plain messages.
+    let stays_whole = numbers.keys().eq([&own]);
+    let bytes = &if stays_whole { messages.bytes.clone() } else { messages.plain(tx)? };
     for (target, some) in numbers {
-        let mut parcel = parcel_of(messages);
+        let mut parcel = parcel_of(Messages { bytes, ..messages });
         if some.len() < homes.len() {
-            (parcel.lengths, parcel.messages, parcel.attributes) = messages.some(&some, &offsets);
+            (parcel.lengths, parcel.messages, parcel.attributes) = messages.some(bytes, &some, &offsets);
         }
         if target == own {
             split.local = parcel;
@@ -91,7 +95,7 @@ pub(super) fn plan<S: Store>(
         }
         if let Some(link) = messages.link {
             let body = shared::read(&tx.rows, queue.namespace, link.shared)?;
-            let whole = Message { body, ..messages.each().next().unwrap_or_default() }.encode_to_vec();
+            let whole = Message { body, ..messages.heads().next().unwrap_or_default() }.encode_to_vec();
             (parcel.lengths, parcel.messages) = (vec![whole.len() as u32], Bytes::from(whole));
         }
         let (namespace, queue_id) = (namespace.clone(), queue.queue);
@@ -107,7 +111,7 @@ pub(super) fn plan<S: Store>(
         split.foreign.push((to, parcel));
     }
     if !messages.is_copy {
-        quotas::check_bytes(tx.namespace(queue.namespace)?, messages.bytes.len() as u64)?;
+        quotas::check_bytes(tx.namespace(queue.namespace)?, messages.size())?;
     }
     Ok(Some(split))
 }
@@ -157,7 +161,8 @@ pub(super) fn pass_to_first<S: Store>(
     queue: &str,
     messages: Messages<'_>,
 ) -> Result<(), Stop> {
-    let stored = StoredParcel { parcel: parcel_of(messages), ..StoredParcel::default() };
+    let parcel = parcel_of(Messages { bytes: &messages.plain(tx)?, ..messages });
+    let stored = StoredParcel { parcel, ..StoredParcel::default() };
     pass_parcel(tx, from, queue, stored, messages.is_copy).map(drop)
 }
 

@@ -10,8 +10,9 @@ use std::collections::BTreeMap;
 use quorate_simpoint::{Bug, planted};
 use quorate_terms::routing::EXCHANGES;
 
-use super::append::{self, Messages};
+use super::append;
 use super::bounds::Bounds;
+use super::messages::Messages;
 use super::producer_session::current_in;
 use super::ranges::Range;
 use super::{cancel, put, require, settle, split};
@@ -176,7 +177,7 @@ fn route<S: Store>(
     let mut known: BTreeMap<String, BTreeMap<String, Option<QueueId>>> = BTreeMap::new();
     let mut queues: BTreeMap<String, (Option<QueueId>, Vec<usize>)> = BTreeMap::new();
     let mut owners = crate::owner::Owners::default();
-    for (at, message) in messages.each().enumerate() {
+    for (at, message) in messages.heads().enumerate() {
         if !known.contains_key(&message.subject) {
             let found = split::routed_to(tx, namespace, (command, &message.subject), &mut owners)?;
             // To match their patterns is as much again as to read them.
@@ -192,9 +193,11 @@ fn route<S: Store>(
             queues.entry(name.clone()).or_insert_with(|| (*id, Vec::new())).1.push(at);
         }
     }
-    let offsets = messages.offsets();
+    let is_divided = queues.values().any(|(_, some)| some.len() < messages.lengths.len());
+    let (offsets, plain) = (messages.offsets(), if is_divided { Some(messages.plain(tx)?) } else { None });
     for (queue, (id, some)) in queues {
-        let part = (some.len() < messages.lengths.len()).then(|| messages.some(&some, &offsets));
+        let part = plain.as_ref().filter(|_| some.len() < messages.lengths.len());
+        let part = part.map(|plain| messages.some(plain, &some, &offsets));
         let some = match &part {
             Some((lengths, bytes, attributes)) => {
                 Messages { lengths, bytes, attributes: *attributes, ..messages }

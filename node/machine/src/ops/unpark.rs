@@ -206,7 +206,7 @@ fn selects<S: Store>(
         return Ok(false);
     }
     let body = chunk::body(&tx.rows, queue, &chunk)?;
-    let Ok(message) = Message::decode(chunk.message(&body, position)?) else { return Ok(false) };
+    let Ok(message) = Message::decode(chunk.head(&body, position)?) else { return Ok(false) };
     let is_of_key = selector.key.as_ref().is_none_or(|key| message.key == key);
     Ok(is_of_key && selector.filter.as_ref().is_none_or(|filter| takes(filter, &message)))
 }

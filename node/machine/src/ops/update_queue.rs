@@ -22,6 +22,7 @@ pub(crate) fn update_queue<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateQueue) 
         settings::check_priorities("priorities", &queue, order)?;
     }
     let before = tx.queue(id)?.settings;
+    let queue = queue.for_existing(&before);
     settings::check_retain(&before.retain, &queue.retain)?;
     if before.retain != queue.retain && tx.queue(id)?.log.is_some() {
         let problem = "a Kafka topic's retention follows its configuration; change retention.ms or \

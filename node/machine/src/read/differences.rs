@@ -30,8 +30,9 @@ pub fn differences(
     all.push(("filter", row::get::<Filter>(store, &key::filter(id))?.as_ref() != filter::check(wanted)?));
     all.push(("forward", forward::of(store, id)? != *rules));
     if let Some(own) = own.map(settings::resolve_queue).transpose()? {
+        let own = own.for_existing(&queue.settings);
         all.extend(differing!(queue.settings, own; ttl_ms, priorities, max_length, max_bytes, on_full,
-            retain, trace_bytes));
+            retain, trace_bytes, compression));
     }
     Ok(all.into_iter().filter_map(|(name, differs)| differs.then_some(name)).collect())
 }

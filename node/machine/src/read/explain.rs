@@ -305,5 +305,5 @@ fn lane_obstacle(
 fn key_at(store: &impl Read, queue: QueueId, position: u64) -> Result<Bytes, StoreError> {
     let chunk = chunk::holding(store, queue, position)?;
     let body = chunk::body(store, queue, &chunk)?;
-    Ok(Message::decode(chunk.message(&body, position)?).map(|message| message.key).unwrap_or_default())
+    Ok(Message::decode(chunk.head(&body, position)?).map(|message| message.key).unwrap_or_default())
 }

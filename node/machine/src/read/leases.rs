@@ -15,7 +15,7 @@ pub struct Leased {
     pub token: u64,
     /// When it was published, by replicated time.
     pub published_at_ms: u64,
-    /// The encoded [`crate::message::Message`]: a slice of its chunk's row.
+    /// The encoded [`crate::message::Message`].
     pub message: Bytes,
 }
 
@@ -53,7 +53,7 @@ pub fn lease_part(
         }
         if from < to {
             let body = chunk::body(store, id, &chunk)?;
-            for (position, message) in (from..to).zip(chunk.kept_messages(&body, (from, to))?) {
+            for (position, message) in (from..to).zip(chunk.kept_messages((store, &body), (from, to))?) {
                 let token = lease.first_token.saturating_add(position - lease.first_position);
                 messages.push(Leased { position, token, published_at_ms: chunk.published_at_ms(), message });
             }

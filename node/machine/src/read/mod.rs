@@ -3,6 +3,7 @@
 
 mod acts;
 mod catalogue;
+mod compression;
 mod consumers;
 mod differences;
 mod error;
@@ -31,6 +32,7 @@ mod warnings;
 
 pub use acts::{Acts, acts};
 pub use catalogue::{catalogue, catalogue_progress, layout, namespace_floor, partition_shards, placement};
+pub use compression::compression;
 pub use consumers::{ConsumerInfo, consumer, consumers, consumers_of};
 pub use differences::differences;
 pub use error::ReadError;

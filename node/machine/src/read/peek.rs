@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::error::ReadError;
 use super::rows::find;
+use crate::compression::Body;
 use crate::limits::{PAGE_MAX, PEEK_BYTES_MAX, PEEK_ROWS_MAX};
 use crate::store::{Read, StoreError};
 use crate::subs::lanes;
@@ -160,7 +161,7 @@ struct Page {
     bytes: usize,
     rows: usize,
     /// The chunk looked at last, with its body.
-    chunk: Option<(Chunk, Bytes)>,
+    chunk: Option<(Chunk, Body)>,
 }
 
 impl Page {

@@ -28,6 +28,8 @@ pub struct Stat {
     pub parked: u64,
     /// Encoded size of the messages that are not done, in bytes.
     pub bytes: u64,
+    /// How much of `bytes` compression saves. An estimate if the queue also stores other messages.
+    pub saved_bytes: u64,
     /// The first position that is not done; 0 if there is none.
     pub first_position: u64,
     /// Of the last message ever published; 0 if there was none.
@@ -82,6 +84,7 @@ pub(super) fn count(store: &impl Read, id: SubId, queue: &Queue, sub: &Sub) -> R
     let ready = in_tail + sub.returned + sub.queued - sub.queued_parked;
     let parked = sub.parked + sub.queued_parked;
     let counted = if planted(Bug::LengthMiscounted) { 0 } else { sub.retrying };
+    let bytes = queue.bytes_published - sub.bytes_done;
     Ok(Stat {
         length: ready + sub.leased + sub.delayed + counted + parked,
         ready,
@@ -89,7 +92,8 @@ pub(super) fn count(store: &impl Read, id: SubId, queue: &Queue, sub: &Sub) -> R
         delayed: sub.delayed,
         retrying: sub.retrying,
         parked,
-        bytes: queue.bytes_published - sub.bytes_done,
+        bytes,
+        saved_bytes: saved_bytes(queue, bytes),
         first_position,
         last_position: queue.next_position - 1,
         published: queue.published_from(1),
@@ -99,4 +103,10 @@ pub(super) fn count(store: &impl Read, id: SubId, queue: &Queue, sub: &Sub) -> R
         unseen: queue.published_from(seen_end),
         pending_copies: queue.pending,
     })
+}
+
+/// What compression saves of so many of a queue's bytes, at the ratio of its compressed chunks.
+pub(super) fn saved_bytes(queue: &Queue, bytes: u64) -> u64 {
+    let saved = u128::from(queue.compressed_from.saturating_sub(queue.compressed_to));
+    (saved * u128::from(bytes.min(queue.compressed_from)) / u128::from(queue.compressed_from.max(1))) as u64
 }

@@ -14,6 +14,7 @@ use super::lanes;
 use super::retain;
 use super::runs::{self, Run, State};
 use crate::command::{Filter, Order};
+use crate::compression::Body;
 use crate::log::Hidden;
 use crate::message::{DELAYED, EXPIRES, KEYED, Message, PRIORITISED};
 use crate::store::{Read, Store, StoreError};
@@ -40,7 +41,7 @@ pub(crate) fn look_at_new<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     chunk: &Chunk,
-    body: &Bytes,
+    body: &Body,
 ) -> Result<(), StoreError> {
     let is_undecided = tx.queue(queue)?.stable_end() < chunk.end();
     for at in 0..tx.queue(queue)?.subs.len() {
@@ -67,7 +68,7 @@ fn look_as_far_as_there_is_room<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     chunk: &Chunk,
-    body: &Bytes,
+    body: &Body,
 ) -> Result<(), StoreError> {
     let mut at = chunk.first;
     while at < chunk.end() {
@@ -100,7 +101,7 @@ fn look<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     chunk: &Chunk,
-    body: &Bytes,
+    body: &Body,
     (from, to): (u64, u64),
     superseded: &[u64],
 ) -> Result<(), StoreError> {
@@ -116,7 +117,11 @@ fn look<S: Store>(
     let fate = |position| -> Result<Fate, StoreError> {
         if let Some(filter) = &filter {
             // Filters do not look at a message's body, so a shared one is not read.
-            let encoded = if chunk.is_linked(body) { body.clone() } else { chunk.message(body, position)? };
+            let encoded = if chunk.is_linked(body.stored()) {
+                body.stored().clone()
+            } else {
+                chunk.head(body, position)?
+            };
             let message = Message::decode(encoded);
             // What cannot be read was not admitted; it is nobody's to filter.
             if message.is_ok_and(|message| !takes(filter, &message)) {
@@ -285,7 +290,7 @@ fn look_at_part<S: Store>(
     if seen || !superseded.is_empty() {
         // Only a filter asks for what is in them.
         let filtered = tx.sub(id)?.filtered;
-        let body = if filtered { chunk::body(&tx.rows, id.queue, chunk)? } else { Bytes::new() };
+        let body = if filtered { chunk::body(&tx.rows, id.queue, chunk)? } else { Body::default() };
         look(tx, id, chunk, &body, (from, to), &superseded)?;
     }
     Ok(to)

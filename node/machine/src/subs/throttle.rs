@@ -12,6 +12,7 @@ use super::assign::{Allowance, IDLE_LOOKED_FOR, lease, next_waiting, of_highest_
 use super::limits;
 use super::runs::{self, Run, State};
 use crate::command::SubOptions;
+use crate::compression::Body;
 use crate::message::Message;
 use crate::store::{Read, Store, StoreError};
 use crate::tables::chunk::{self, Chunk};
@@ -142,7 +143,7 @@ pub(crate) struct Tenants {
     /// Empty if the limits apply to the whole subscription.
     pub(crate) header: String,
     /// Consecutive messages mostly share a body.
-    last: Option<(Chunk, Bytes)>,
+    last: Option<(Chunk, Body)>,
 }
 
 impl Tenants {
@@ -169,7 +170,7 @@ impl Tenants {
                 (chunk, body)
             }
         };
-        let message = Message::decode(chunk.message(&body, position)?).unwrap_or_default();
+        let message = Message::decode(chunk.head(&body, position)?).unwrap_or_default();
         self.last = Some((chunk, body));
         Ok(message.values(&self.header).next().cloned().unwrap_or_default())
     }

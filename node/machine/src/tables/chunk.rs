@@ -2,8 +2,11 @@
 //!
 //! Layout: flags (1 byte: the bits of [`crate::message::attributes`], [`SAME_EXPIRY`], [`KEY_HASHES`] and
 //! [`FORWARDED`]), publish time (u64, ms), xxh3-128 of the body row, and encoded bytes published to the queue
-//! before this chunk (u64). With [`SAME_EXPIRY`], the shared expiry time (u64, ms) follows. Then comes each
-//! message's end offset (u32) in the body row. Last are the per-message arrays, each present only if flagged:
+//! before this chunk (u64, with the bit [`COMPRESSED`]). With [`SAME_EXPIRY`], the shared expiry time (u64, ms)
+//! follows, and with [`COMPRESSED`] the length of the body row (u32). Then comes each message's end offset
+//! (u32) in the plain body.
+//!
+//! Last are the per-message arrays, each present only if flagged:
 //! key hash (u64, 0: none), due time (u64, ms), expiry time (u64, ms, 0: never), priority (1 byte), id hash
 //! (u128, 0: none), xxh3-128 of the key (u128). Storing end offsets makes the size of any range one
 //! subtraction.
@@ -12,6 +15,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use twox_hash::XxHash3_128;
 
 use super::{Table, key};
+use crate::compression::{Body, is_compressed};
 use crate::message::{DELAYED, EXPIRES, IDENTIFIED, KEYED, PRIORITISED};
 use crate::store::{Read, StoreError};
 use crate::tables::QueueId;
@@ -29,6 +33,9 @@ const SAME_EXPIRY: u8 = 1 << 4;
 const KEY_HASHES: u8 = 1 << 6;
 /// A forward rule published the messages. Since version 2.
 const FORWARDED: u8 = 1 << 7;
+/// The body row is compressed. The flags have no bit left for this. Since version 6.
+const COMPRESSED: u64 = 1 << 63;
+const BYTES_BEFORE_AT: usize = 25;
 
 /// What messages have besides their bytes: for each of them, or empty if none has it.
 #[derive(Clone, Debug, Default)]
@@ -60,6 +67,7 @@ pub(crate) struct Chunk {
     /// Position of the first message.
     pub(crate) first: u64,
     count: usize,
+    ends_at: usize,
     row: Bytes,
 }
 
@@ -68,8 +76,15 @@ fn width_of(flags: u8) -> usize {
     COLUMNS.iter().filter(|(flag, _)| flags & *flag as u8 != 0).map(|(_, width)| width).sum()
 }
 
+/// Length of what precedes the end offsets. `None` if the row is too short to tell.
+fn head_bytes(row: &[u8]) -> Option<usize> {
+    let is_compressed = u64::from_be_bytes(*row.get(BYTES_BEFORE_AT..)?.first_chunk()?) & COMPRESSED != 0;
+    let expiry = if row[0] & SAME_EXPIRY == 0 { 0 } else { TIME_BYTES };
+    Some(HEAD_BYTES + expiry + if is_compressed { END_BYTES } else { 0 })
+}
+
 impl Chunk {
-    /// The row for a publish of messages of these lengths, whose sum is the length of `body` and fits 32
+    /// The row for a publish of messages of these lengths, whose sum is the plain size of `body` and fits 32
     /// bits. `bytes_before`: encoded size of what the queue was published before.
     pub(crate) fn encode(
         published_at_ms: u64,
@@ -88,13 +103,16 @@ impl Chunk {
             | flag(columns.forwarded, FORWARDED.into())
             | flag(columns.all_expire_ms != 0, SAME_EXPIRY.into());
         let each = END_BYTES + width_of(flags);
-        let mut row = Vec::with_capacity(HEAD_BYTES + TIME_BYTES + lengths.len() * each);
+        let mut row = Vec::with_capacity(HEAD_BYTES + TIME_BYTES + END_BYTES + lengths.len() * each);
         row.put_u8(flags);
         row.put_u64(published_at_ms);
         row.put_u128(XxHash3_128::oneshot(body));
-        row.put_u64(bytes_before);
+        row.put_u64(bytes_before | if is_compressed(body) { COMPRESSED } else { 0 });
         if columns.all_expire_ms != 0 {
             row.put_u64(columns.all_expire_ms);
+        }
+        if is_compressed(body) {
+            row.put_u32(body.len() as u32);
         }
         let mut end = 0u32;
         for length in lengths {
@@ -116,13 +134,12 @@ impl Chunk {
         let bad = || {
             StoreError(format!("the message block at {first} has an invalid length of {} bytes", row.len()))
         };
-        let flags = *row.first().ok_or_else(bad)?;
-        let head = HEAD_BYTES + if flags & SAME_EXPIRY == 0 { 0 } else { TIME_BYTES };
-        let each = END_BYTES + width_of(flags);
+        let head = head_bytes(&row).ok_or_else(bad)?;
+        let each = END_BYTES + width_of(row[0]);
         if row.len() <= head || !(row.len() - head).is_multiple_of(each) {
             return Err(bad());
         }
-        Ok(Self { first, count: (row.len() - head) / each, row })
+        Ok(Self { first, count: (row.len() - head) / each, ends_at: head, row })
     }
 
     /// Whether any message has one of these attributes.
@@ -133,7 +150,7 @@ impl Chunk {
 
     /// Whether its body row lacks the shared body of its one message.
     pub(crate) fn is_linked(&self, body: &[u8]) -> bool {
-        self.count == 1 && body.len() < self.offset(self.end())
+        self.count == 1 && self.compressed_bytes().is_none() && body.len() < self.offset(self.end())
     }
 
     pub(crate) fn was_forwarded(&self) -> bool {
@@ -159,22 +176,27 @@ impl Chunk {
 
     /// Encoded size of what the queue was published before, in bytes.
     pub(crate) fn bytes_before(&self) -> u64 {
-        self.u64_at(25)
+        self.u64_at(BYTES_BEFORE_AT) & !COMPRESSED
+    }
+
+    /// The length of its body row, if that is compressed.
+    pub(crate) fn compressed_bytes(&self) -> Option<u64> {
+        (self.u64_at(BYTES_BEFORE_AT) & COMPRESSED != 0).then(|| self.u32_at(self.ends_at - END_BYTES).into())
     }
 
     fn u64_at(&self, at: usize) -> u64 {
         u64::from_be_bytes(self.row[at..at + TIME_BYTES].try_into().expect("the range is 8 bytes"))
     }
 
-    fn ends_at(&self) -> usize {
-        HEAD_BYTES + if self.row[0] & SAME_EXPIRY == 0 { 0 } else { TIME_BYTES }
+    fn u32_at(&self, at: usize) -> u32 {
+        u32::from_be_bytes(self.row[at..at + END_BYTES].try_into().expect("the range is 4 bytes"))
     }
 
     /// Where in the row the value of a message is, if the chunk has such values.
     fn column(&self, wanted: u32, position: u64) -> Option<usize> {
         let index =
             usize::try_from(position.checked_sub(self.first)?).ok().filter(|index| *index < self.count)?;
-        let mut at = self.ends_at() + self.count * END_BYTES;
+        let mut at = self.ends_at + self.count * END_BYTES;
         for (flag, width) in COLUMNS {
             let has = self.row[0] & flag as u8 != 0;
             if flag == wanted {
@@ -252,8 +274,7 @@ impl Chunk {
         if index == 0 {
             return 0;
         }
-        let at = self.ends_at() + (index - 1) * END_BYTES;
-        u32::from_be_bytes(self.row[at..at + END_BYTES].try_into().expect("the range is 4 bytes")) as usize
+        self.u32_at(self.ends_at + (index - 1) * END_BYTES) as usize
     }
 
     /// Encoded size of what the queue was published before a position of this chunk, in bytes.
@@ -266,34 +287,32 @@ impl Chunk {
         self.offset(to).saturating_sub(self.offset(from)) as u64
     }
 
-    /// The encoded message at `position`, a slice of the body row.
-    pub(crate) fn message(&self, body: &Bytes, position: u64) -> Result<Bytes, StoreError> {
-        self.stretch(body, position, position.saturating_add(1))
-    }
-
-    /// The same for the messages `from..to`.
-    pub(crate) fn stretch(&self, body: &Bytes, from: u64, to: u64) -> Result<Bytes, StoreError> {
-        let (from, to) = (self.offset(from), self.offset(to));
-        if from > to || to > body.len() {
-            return Err(self.too_short());
+    /// The encoded message at `position`. It lacks its body and content type if the chunk is compressed.
+    pub(crate) fn head(&self, body: &Body, position: u64) -> Result<Bytes, StoreError> {
+        match body.is_compressed() {
+            true => body.head(position.wrapping_sub(self.first) as usize).ok_or_else(|| self.too_short()),
+            false => self.stretch(body, position, position.saturating_add(1)),
         }
-        Ok(body.slice(from..to))
     }
 
-    /// The same for whoever keeps it, such as what waits for a client: it keeps little else in memory.
-    pub(crate) fn kept_message(&self, body: &Bytes, position: u64) -> Result<Bytes, StoreError> {
-        Ok(apart(&self.message(body, position)?))
+    /// The encoded messages `from..to`.
+    pub(crate) fn stretch(&self, body: &Body, from: u64, to: u64) -> Result<Bytes, StoreError> {
+        body.plain(self.offset(from)..self.offset(to))
+    }
+
+    /// A message for whoever keeps it, such as what waits for a client: it keeps little else in memory.
+    pub(crate) fn kept_message(&self, body: &Body, position: u64) -> Result<Bytes, StoreError> {
+        Ok(apart(body, self.stretch(body, position, position.saturating_add(1))?))
     }
 
     /// The same of the messages `from..to`, which are copied in one piece.
     pub(crate) fn kept_messages(
         &self,
-        body: &Bytes,
+        (store, body): (&impl Read, &Body),
         (from, to): (u64, u64),
     ) -> Result<Vec<Bytes>, StoreError> {
         let begin = self.offset(from);
-        let piece = body.get(begin..self.offset(to)).map(|piece| apart(&body.slice_ref(piece)));
-        let piece = piece.ok_or_else(|| self.too_short())?;
+        let piece = apart(body, body.plain_cached(store, begin..self.offset(to))?);
         let message = |position| {
             let from = self.offset(position).checked_sub(begin)?;
             let to = self.offset(position + 1).checked_sub(begin)?;
@@ -307,9 +326,13 @@ impl Chunk {
     }
 }
 
-/// The same bytes, if there are few of them in a buffer of their own.
-fn apart(bytes: &Bytes) -> Bytes {
-    if bytes.len() < COPY_BELOW_BYTES { Bytes::copy_from_slice(bytes) } else { bytes.clone() }
+/// Copies a few bytes of a plain body into a buffer of their own. Decompressed ones have one already.
+fn apart(body: &Body, bytes: Bytes) -> Bytes {
+    if bytes.len() < COPY_BELOW_BYTES && !body.is_compressed() {
+        Bytes::copy_from_slice(&bytes)
+    } else {
+        bytes
+    }
 }
 
 /// The chunk that holds `position`, if it is still there.
@@ -404,10 +427,16 @@ pub(crate) fn at_time(
 }
 
 /// The encoded messages of a chunk.
-pub(crate) fn body(rows: &impl Read, id: QueueId, chunk: &Chunk) -> Result<Bytes, StoreError> {
+pub(crate) fn body(rows: &impl Read, id: QueueId, chunk: &Chunk) -> Result<Body, StoreError> {
     let row = rows.get(&key::body(id, chunk.first))?;
     let row = row.ok_or_else(|| StoreError(format!("the message block at {} has no body", chunk.first)))?;
-    if chunk.is_linked(&row) { crate::shared::join(rows, id, chunk.first, row) } else { Ok(row) }
+    if chunk.compressed_bytes() != is_compressed(&row).then_some(row.len() as u64) {
+        return Err(StoreError(format!(
+            "the compressed body of the message block at {} is damaged",
+            chunk.first
+        )));
+    }
+    Ok(Body::new(if chunk.is_linked(&row) { crate::shared::join(rows, id, chunk.first, row)? } else { row }))
 }
 
 #[cfg(test)]
@@ -420,12 +449,13 @@ mod tests {
         let body = Bytes::from(vec![7; lengths.iter().sum::<u32>() as usize]);
         let row = Chunk::encode(1, 0, &lengths, &body, &Columns::default());
         let chunk = Chunk::decode(&key::chunk(QueueId { namespace: 1, queue: 1 }, 5), row).expect("a chunk");
+        let (store, body) = (crate::MemoryStore::new(), Body::new(body));
         let is_part = |position| {
             let kept = chunk.kept_message(&body, position).expect("a message");
-            assert_eq!(kept, chunk.message(&body, position).expect("a message"));
-            let together = chunk.kept_messages(&body, (position, position + 1));
+            assert_eq!(kept, chunk.head(&body, position).expect("a message"));
+            let together = chunk.kept_messages((&store, &body), (position, position + 1));
             assert_eq!(together.expect("a message"), std::slice::from_ref(&kept));
-            body.as_ptr_range().contains(&kept.as_ptr())
+            body.stored().as_ptr_range().contains(&kept.as_ptr())
         };
         assert_eq!([is_part(5), is_part(6)], [false, true]);
     }

@@ -57,7 +57,8 @@ pub enum Table {
     /// Key: namespace, queue, first position. Value: `chunk::Chunk`: the messages of one publish, but for
     /// their bytes.
     Chunk = 7,
-    /// Key: as in [`Table::Chunk`]. Value: the encoded messages, back to back, as they stood in the entry.
+    /// Key: as in [`Table::Chunk`]. Value: the encoded messages, back to back, as they stood in the entry:
+    /// plain or [compressed](crate::compression).
     /// Under the queue 0 and a number instead: what several queues share, as `shared.rs` describes.
     Body = 8,
     /// Key: namespace, queue, subscription, first position. Value: `row::Run`. The runs of a subscription are

@@ -5,7 +5,7 @@ use quorate_terms::partitions::{PARTITIONS_MAX, split};
 
 use super::field::{at_most, invalid, known, queue};
 use crate::command::{Append, CreateLog, LogSettings, Mark, Marker, UpdateLog};
-use crate::limits::{APPEND_MESSAGES_MAX, LOG_SETTINGS_BYTES_MAX, PUBLISH_BYTES_MAX};
+use crate::limits::{APPEND_MESSAGES_MAX, LOG_SETTINGS_BYTES_MAX};
 use crate::reply::{Problem, Refusal};
 
 pub(crate) fn create_log(command: &CreateLog) -> Result<(), Refusal> {
@@ -32,10 +32,10 @@ pub(crate) fn append(command: &Append) -> Result<(), Refusal> {
         return invalid("namespace", "must name a partition");
     }
     at_most("messages", command.lengths.len() as u64, APPEND_MESSAGES_MAX as u64, "messages in a batch")?;
-    at_most("messages", command.messages.len() as u64, PUBLISH_BYTES_MAX as u64, "bytes in a batch")?;
+    let size = super::messages::plain_size(&command.lengths, &command.messages)?;
     at_most("sequence", command.sequence.map_or(0, |it| it.first.into()), i32::MAX as u64, "")?;
     let bytes: u64 = command.lengths.iter().copied().map(u64::from).sum();
-    match command.lengths.is_empty() || bytes != command.messages.len() as u64 {
+    match command.lengths.is_empty() || bytes != size {
         true => invalid("lengths", "the batch has no messages, or wrong lengths"),
         false => Ok(()),
     }

@@ -1,7 +1,10 @@
 //! Validates publish and settle commands.
 
+use bytes::Bytes;
+
 use super::field::{at_most, invalid, queue};
 use crate::command::{Publish, Settle, SettleRange};
+use crate::compression;
 use crate::limits::{
     PUBLISH_BYTES_MAX, PUBLISH_MESSAGES_MAX, REASON_BYTES_MAX, SETTLE_MESSAGES_MAX, SETTLE_RANGES_MAX,
 };
@@ -9,7 +12,7 @@ use crate::reply::Refusal;
 
 pub(crate) fn publish(command: &Publish) -> Result<(), Refusal> {
     queue(&command.namespace, "queue", &command.queue)?;
-    batch(&command.lengths, command.messages.len())?;
+    batch(&command.lengths, &command.messages)?;
     let has_session = command.producer != 0 || command.epoch != 0;
     if has_session && command.first_seq == 0 {
         return invalid("first_seq", "must be at least 1");
@@ -18,18 +21,28 @@ pub(crate) fn publish(command: &Publish) -> Result<(), Refusal> {
 }
 
 /// There are messages, not too many, and their lengths are those of the bytes.
-pub(super) fn batch(lengths: &[u32], bytes: usize) -> Result<(), Refusal> {
+pub(super) fn batch(lengths: &[u32], messages: &Bytes) -> Result<(), Refusal> {
     if !(1..=PUBLISH_MESSAGES_MAX).contains(&lengths.len()) {
         let problem =
             format!("got {} messages, but a batch must have 1 to {PUBLISH_MESSAGES_MAX}", lengths.len());
         return invalid("messages", problem);
     }
-    at_most("messages", bytes as u64, PUBLISH_BYTES_MAX as u64, "bytes in a batch")?;
+    let bytes = plain_size(lengths, messages)?;
     let sum: u64 = lengths.iter().map(|length| u64::from(*length)).sum();
-    if sum != bytes as u64 {
+    if sum != bytes {
         return invalid("lengths", format!("the sum is {sum}, expected {bytes}"));
     }
     Ok(())
+}
+
+/// The size of a batch before compression, which is what its limit applies to.
+pub(super) fn plain_size(lengths: &[u32], messages: &Bytes) -> Result<u64, Refusal> {
+    let bytes = compression::plain_bytes(messages) as u64;
+    at_most("messages", bytes, PUBLISH_BYTES_MAX as u64, "bytes in a batch")?;
+    if !compression::is_well_formed(lengths, messages) {
+        invalid("messages", "the compressed batch is malformed")?;
+    }
+    Ok(bytes)
 }
 
 /// How many ranges and reasons there are. The ranges are judged one by one when they are carried out: some

@@ -43,7 +43,7 @@ pub(crate) fn transact(command: &Transact) -> Result<(), Refusal> {
         if !["", quorate_terms::routing::EXCHANGES].contains(&part.queue.as_str()) {
             Name::queue("queue", &part.queue)?;
         }
-        batch(&part.lengths, part.messages.len())?;
+        batch(&part.lengths, &part.messages)?;
     }
     for queue in command.routes.iter().flat_map(|route| &route.queues) {
         Name::queue("routes", queue)?;
@@ -86,7 +86,7 @@ fn reports(Transact { reports, settle, .. }: &Transact) -> Result<(), Refusal> {
 fn counts(command: &Transact) -> Result<(), Refusal> {
     let Transact { require, settle, cancel, take_parked, publish, put, .. } = command;
     let messages = publish.iter().map(|publish| publish.lengths.len() as u64).sum();
-    let bytes = publish.iter().map(|publish| publish.messages.len() as u64).sum();
+    let bytes = publish.iter().map(|publish| crate::compression::plain_bytes(&publish.messages) as u64).sum();
     let parts = TRANSACTION_PARTS_MAX as u64;
     at_most("require", require.len() as u64, parts, "preconditions in a transaction")?;
     let held = require.iter().map(|require| match &require.condition {

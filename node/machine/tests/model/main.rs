@@ -29,7 +29,8 @@ use ops::Input;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, TestRunner};
-use quorate_machine::command::{Batch, Measured, Op, Tick};
+use quorate_machine::command::{Batch, Compression, Measured, Op, Tick};
+use quorate_machine::compression::Policy;
 use quorate_machine::limits::{ENTRY_ROWS, ROWS_PER_COPY};
 use quorate_machine::reply::Outcome;
 use quorate_machine::tables::Table;
@@ -139,8 +140,16 @@ fn upgrade() -> impl Strategy<Value = (u32, usize)> {
     prop_oneof![Just((FORMAT_VERSION, 0)), (1..FORMAT_VERSION, 1usize..40)]
 }
 
+/// Two thirds of the valid commands have their batches compressed. The model always gets them plain.
 fn encoded(version: u32, clock_ms: u64, verbs: &[Op]) -> Bytes {
-    let commands = verbs.iter().cloned().map(|op| Measured::of(op).expect("it is short"));
+    let commands = (clock_ms..).zip(verbs).map(|(nth, op)| {
+        let mut command = Measured::of(op.clone()).expect("it is short");
+        let setting = [Compression::None, Compression::Lz4, Compression::Zstd][(nth % 3) as usize];
+        if version >= OUTBOXES && op.validate().is_ok() {
+            command.compress(Policy { block_bytes: 60, ..Policy::EVERYTHING }, |_, _, _| setting);
+        }
+        command
+    });
     Batch::pack(version, clock_ms, commands.collect())
 }
 

@@ -155,8 +155,17 @@ pub fn update_queue(
         7 => 1 + ttl_ms % 3 * (1 << 29),
         _ => known.map_or(0, |row| row.settings.trace_bytes),
     };
-    let queue_settings =
-        QueueSettings { ttl_ms, priorities, max_length, max_bytes, on_full, retain, trace_bytes };
+    let compression = if ttl_ms % 7 == 3 { (ttl_ms % 5) as i32 } else { 0 };
+    let queue_settings = QueueSettings {
+        ttl_ms,
+        priorities,
+        max_length,
+        max_bytes,
+        on_full,
+        retain,
+        trace_bytes,
+        compression,
+    };
     Op::UpdateQueue(UpdateQueue {
         namespace: namespace(),
         name: QUEUES[queue].into(),

@@ -18,14 +18,14 @@ use quorate_machine::message::{Header, Message, attributes};
 use quorate_machine::reply::Reply;
 use quorate_machine::{FORMAT_VERSION, MemoryStore, apply, check, read};
 
-fn hex(bytes: &[u8]) -> String {
+pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, byte| {
         write!(text, "{byte:02x}").expect("a string takes everything");
         text
     })
 }
 
-fn unhex(text: &str) -> Bytes {
+pub fn unhex(text: &str) -> Bytes {
     let digit = |at: usize| u8::from_str_radix(&text[at..at + 2], 16).expect("the file is hexadecimal");
     (0..text.len()).step_by(2).map(digit).collect()
 }

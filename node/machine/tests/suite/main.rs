@@ -10,6 +10,7 @@ mod both;
 mod bounded;
 mod bounded_ops;
 mod bounded_wide;
+mod compression;
 mod corpus;
 mod dedup;
 mod delivery;

@@ -247,6 +247,7 @@ pub(super) fn stat_out(stat: &Stat, applied_index: u64) -> v1::StatResponse {
         acknowledged: stat.counts.acknowledged,
         failed: stat.counts.failed,
         in_transit: 0,
+        saved_bytes: stat.saved_bytes,
     }
 }
 

@@ -1,7 +1,8 @@
 //! Converts queue and subscription settings between protobuf and internal types.
 
 use quorate_machine::command::{
-    Filter, Forward, OnExhausted, OnFull, Order, QueueSettings, Retain, Settings, Start, StartKind,
+    Compression, Filter, Forward, OnExhausted, OnFull, Order, QueueSettings, Retain, Settings, Start,
+    StartKind,
 };
 use quorate_machine::message::Header;
 use quorate_proto::v1;
@@ -109,8 +110,27 @@ pub fn queue_in(settings: Option<v1::QueueSettings>) -> Result<(QueueSettings, V
     let on_full = full_in("on_full", settings.on_full)?;
     let retain = retain_in(settings.retain.unwrap_or_default());
     let v1::QueueSettings { ttl_ms, priorities, max_length, max_bytes, routes, trace_bytes, .. } = settings;
-    let on_full = on_full.into();
-    Ok((QueueSettings { ttl_ms, priorities, max_length, max_bytes, on_full, retain, trace_bytes }, routes))
+    let compression = match v1::Compression::try_from(settings.compression) {
+        Ok(v1::Compression::Unspecified) => Compression::Unspecified,
+        Ok(v1::Compression::None) => Compression::None,
+        Ok(v1::Compression::Lz4) => Compression::Lz4,
+        Ok(v1::Compression::Zstd) => Compression::Zstd,
+        Err(_) => return Err(Failure::not_known("compression", "none, lz4, zstd")),
+    };
+    let (on_full, compression) = (on_full.into(), compression.into());
+    Ok((
+        QueueSettings {
+            ttl_ms,
+            priorities,
+            max_length,
+            max_bytes,
+            on_full,
+            retain,
+            trace_bytes,
+            compression,
+        },
+        routes,
+    ))
 }
 
 /// Settings of a queue as the wire carries them.
@@ -118,7 +138,23 @@ pub fn queue_out(settings: &QueueSettings, routes: Vec<String>) -> v1::QueueSett
     let on_full = full_out(settings.on_full()).into();
     let retain = Some(retain_out(settings.retain));
     let QueueSettings { ttl_ms, priorities, max_length, max_bytes, trace_bytes, .. } = *settings;
-    v1::QueueSettings { ttl_ms, priorities, max_length, max_bytes, on_full, retain, routes, trace_bytes }
+    let compression = i32::from(match settings.compression() {
+        Compression::Unspecified => v1::Compression::Unspecified,
+        Compression::None => v1::Compression::None,
+        Compression::Lz4 => v1::Compression::Lz4,
+        Compression::Zstd => v1::Compression::Zstd,
+    });
+    v1::QueueSettings {
+        ttl_ms,
+        priorities,
+        max_length,
+        max_bytes,
+        on_full,
+        retain,
+        routes,
+        trace_bytes,
+        compression,
+    }
 }
 
 fn retain_in(retain: v1::Retain) -> Retain {

@@ -14,8 +14,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_machine::command::{Batch, Measured, Op, RaiseVersion};
+use quorate_machine::compression::Policy;
 use quorate_machine::read;
 use quorate_machine::reply::Outcome;
+use quorate_machine::versions::OUTBOXES;
 use quorate_raft::{NotDone, Replica};
 use quorate_simpoint::{Bug, Component, Holding, buggify, planted, spend, touched};
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -57,6 +59,7 @@ impl Proposer {
         let packer = Packer {
             replica,
             time,
+            entry_bytes: limits.entry_bytes,
             gathering: Gathering::new(limits, waiting),
             in_flight: Arc::new(Semaphore::new(limits.entries_in_flight_max)),
         };
@@ -126,6 +129,7 @@ impl Pending {
 struct Packer {
     replica: Replica,
     time: Arc<LeaderTime>,
+    entry_bytes: usize,
     gathering: Gathering,
     in_flight: Arc<Semaphore>,
 }
@@ -137,9 +141,21 @@ impl Packer {
         read::now_ms(&self.replica.state().read()).ok().filter(|now_ms| *now_ms == 0)?;
         if self.replica.me().shard != super::FIRST {
             // The first version with data shards. The catalogue says how far to raise it.
-            return Some(quorate_machine::versions::OUTBOXES);
+            return Some(OUTBOXES);
         }
         self.replica.membership().members.iter().map(|member| member.peer.versions.highest()).min()
+    }
+
+    /// Compresses the batches of an entry, whose limits were applied to its plain size of `bytes`.
+    fn compress(&self, commands: &mut [Measured], bytes: usize) {
+        // Tiny blocks make the entry grow.
+        let is_forced = 8 * bytes <= self.entry_bytes && buggify("node/proposal/compress_everything");
+        let policy = if is_forced { Policy::EVERYTHING } else { Policy::DEFAULT };
+        for command in commands {
+            command.compress(policy, |to, lengths, messages| {
+                read::compression(&self.replica.state().read(), to, lengths, messages)
+            });
+        }
     }
 
     async fn run(mut self) {
@@ -157,6 +173,10 @@ impl Packer {
             // Last, since nobody waits for its reply. It fits in what an entry reserves for its head.
             commands.extend(first.and_then(|to| Measured::of(Op::RaiseVersion(RaiseVersion { to })).ok()));
             let version = first.unwrap_or_else(|| self.replica.written_version());
+            let bytes: usize = commands.iter().map(Measured::bytes).sum();
+            if version >= OUTBOXES {
+                self.compress(&mut commands, bytes);
+            }
             let (count, entry) = (commands.len(), Batch::pack(version, self.time.now_ms(), commands));
             touched(0, entry.len());
             let spent = spend();
@@ -164,7 +184,7 @@ impl Packer {
                 tokio::time::sleep(spent).await;
             }
             let held = Holding::new(Component::Proposed, entry.len());
-            let small = (entry.len() < SMALL_BYTES).then_some(small);
+            let small = (bytes < SMALL_BYTES).then_some(small);
             self.replica
                 .propose(entry, count, move |result| {
                     answer_all(askers, result);

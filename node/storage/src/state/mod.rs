@@ -13,6 +13,7 @@ mod arrive;
 mod bodies;
 pub(crate) mod chunk;
 mod compact;
+mod decompressed;
 mod flush;
 mod fresh;
 mod gaps;
@@ -118,6 +119,7 @@ impl State {
                 ..Levels::new(map)
             }),
             gaps: Mutex::default(),
+            decompressed: Default::default(),
             stopped: OnceLock::new(),
             bodies: Bodies::new(log.clone()),
             held: Mutex::default(),

@@ -22,6 +22,7 @@ pub struct StateReader<'a> {
     // Dropped in this order: a read transaction never outlives the hold on the levels.
     disk: Disk<'a>,
     levels: RwLockReadGuard<'a, Levels>,
+    core: &'a Core,
 }
 
 impl<'a> StateReader<'a> {
@@ -29,7 +30,7 @@ impl<'a> StateReader<'a> {
         // Recursive, so that a reader beside a writer of the same thread does not wait for the flush behind
         // both.
         let levels = core.levels.read_recursive();
-        StateReader { disk: Disk::new(core, &levels), levels }
+        StateReader { disk: Disk::new(core, &levels), levels, core }
     }
 
     /// What the rows stand for.
@@ -56,5 +57,13 @@ impl Read for StateReader<'_> {
 
     fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
         Ok(self.with(|overlays| merge::last(overlays, &self.disk, from, to))?.found)
+    }
+
+    fn decompressed(
+        &self,
+        block: &[u8],
+        decompress: &dyn Fn() -> Result<Bytes, StoreError>,
+    ) -> Result<Bytes, StoreError> {
+        self.core.decompressed.get(block, decompress)
     }
 }

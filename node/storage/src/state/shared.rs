@@ -32,6 +32,7 @@ pub(crate) struct Core {
     pub gaps: Mutex<Gaps>,
     pub stopped: OnceLock<Error>,
     pub bodies: Bodies,
+    pub decompressed: super::decompressed::Decompressed,
     /// Records that snapshots need, and how many of them do.
     pub held: Mutex<BTreeMap<u64, usize>>,
     /// Bytes that the environment would take besides, if all was flushed and brought in.

@@ -137,6 +137,8 @@ fn same_stat(given: &QueueStat, expected: &Stat) -> Result<(), String> {
         // Only the metrics have these.
         published: expected.published,
         pending_copies: expected.pending_copies,
+        // The model stores plain messages.
+        saved_bytes: expected.saved_bytes,
     };
     if given == *expected { Ok(()) } else { Err(format!("{given:?}, the model says {expected:?}")) }
 }

@@ -26,7 +26,7 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
     let [little, much] =
         ["little", "much"].map(|name| format!("publish q --file {}", dir.join(name).display()));
     cluster.start(&[0]).await;
-    cluster.quorate("queue create q").await;
+    cluster.quorate("queue create q --compression none").await;
     let alert = ["QuorateDiskFills"];
     meanwhile(cluster, &little, prometheus.fires(JOB, &alert, ready(()))).await;
     prometheus.ends(JOB, &alert, cluster.quorate("queue purge q")).await;

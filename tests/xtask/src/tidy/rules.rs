@@ -14,7 +14,8 @@ const COMMENT_COLUMNS_MAX: usize = 110;
 #[test]
 fn state_machine_uses_only_deterministic_apis() {
     let allowed =
-        ["bytes", "prost", "quorate-simpoint", "quorate-terms", "thiserror", "twox-hash"].map(str::to_owned);
+        ["bytes", "lz4_flex", "prost", "quorate-simpoint", "quorate-terms", "thiserror", "twox-hash", "zstd"]
+            .map(str::to_owned);
     let more: Vec<String> = dependencies("node/machine").difference(&allowed.into()).cloned().collect();
     assert_none(
         &more,

@@ -165,7 +165,7 @@ class Queue(BaseQueue[T]):
     async def settings(self) -> QueueOptions:
         """Returns the settings, with those of the subscription `default` if it exists."""
         found, data = await self._link.call("inspect", (self._name, "default", "settings"))
-        wire = {"partitions": None} | found["queue"] | (found["subscription"] or {})
+        wire = {"partitions": None, "compression": None} | found["queue"] | (found["subscription"] or {})
         return cast(QueueOptions, _wire.settings(wire, data))
 
     async def partitions(self) -> int:

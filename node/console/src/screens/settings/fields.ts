@@ -60,6 +60,7 @@ export const STORAGE = [
   { name: 'retain.bytes', kind: 'size', option: 'retain' },
   { name: 'routes', kind: 'list', option: 'route' },
   { name: 'trace_bytes', kind: 'size', option: 'trace' },
+  { name: 'compression', kind: ['lz4', 'zstd', 'none'], option: 'compression' },
   { name: 'retain.until_done', kind: 'flag', option: 'retain' },
   { name: 'retain.latest_per_key', kind: 'flag', option: 'retain', fixed: true },
   { name: 'priorities', kind: 'flag', option: 'priorities' },

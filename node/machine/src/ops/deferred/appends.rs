@@ -1,4 +1,5 @@
 //! Deferred publishes. Each gets its positions in its turn; those to one queue are written as one chunk.
+//! A compressed batch gets a chunk of its own.
 //!
 //! Only plain queues qualify, in which a publish has no effect but its own messages: they have no length
 //! limit, retention bound, filter, trace or pending copies.
@@ -7,9 +8,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use crate::compression::is_compressed;
 use crate::limits::{JOINED_BYTES_MAX, JOINED_MESSAGES_MAX};
 use crate::message::KEYED;
-use crate::ops::append::{self, Messages};
+use crate::ops::append;
+use crate::ops::messages::Messages;
 use crate::ops::split;
 use crate::quotas;
 use crate::reply::PositionRun;
@@ -72,7 +75,7 @@ pub(in crate::ops) fn admits<S: Store>(
         }
         let Some(target) = target(tx, *queue)? else { return Ok(false) };
         rows += target.rows(*messages);
-        bytes += messages.bytes.len() as u64;
+        bytes += messages.size();
         if !matches!(split::homes(tx, *queue, *messages), Ok(None)) {
             return Ok(false);
         }
@@ -121,6 +124,8 @@ pub(in crate::ops) fn push<S: Store>(
     let end = target.next_position;
     let has_room = |last: &&mut Pending| {
         last.attributes == attributes
+            && !messages.is_compressed()
+            && !last.parts.first().is_some_and(|part| is_compressed(part))
             && last.lengths.len() + lengths.len() <= JOINED_MESSAGES_MAX
             && last.bytes + bytes.len() <= JOINED_BYTES_MAX
     };
@@ -134,7 +139,7 @@ pub(in crate::ops) fn push<S: Store>(
         target.chunks.push(Pending { attributes, lengths, parts, bytes: bytes.len() });
     }
     tx.deferred.appends.rows += rows;
-    tx.deferred.appends.bytes += bytes.len() as u64;
+    tx.deferred.appends.bytes += messages.size();
     Ok(vec![PositionRun { first_position: first, count: lengths.len() as u32, duplicate: false }])
 }
 

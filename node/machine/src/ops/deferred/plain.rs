@@ -7,7 +7,7 @@ use super::{acks, appends, names};
 use crate::command::{Condition, PublishTo, Require, Settle, SettleLease, Transact};
 use crate::error::Stop;
 use crate::limits::TRANSACTION_REACH_MAX;
-use crate::ops::append::Messages;
+use crate::ops::messages::Messages;
 use crate::ops::transact::{check_session, committed, receipt};
 use crate::ops::{Range, put, require, split};
 use crate::reply::{Placed, Reply, Settled, Transacted};

@@ -1,0 +1,82 @@
+//! Reads messages from a chunk's body row, and decompresses only the blocks that hold them.
+
+use std::cell::{OnceCell, RefCell};
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::block::{Block, Head};
+use super::{blocks, is_compressed};
+use crate::store::{Read, StoreError};
+
+/// A body row, plain or compressed.
+#[derive(Clone, Default)]
+pub(crate) struct Body {
+    stored: Bytes,
+    /// The block that was last read in part, with its plain offset. Readers go message by message.
+    last: RefCell<Option<(usize, Bytes)>>,
+    heads: OnceCell<Vec<Head>>,
+}
+
+impl Body {
+    pub(crate) fn new(stored: Bytes) -> Self {
+        Self { stored, ..Self::default() }
+    }
+
+    pub(crate) fn stored(&self) -> &Bytes {
+        &self.stored
+    }
+
+    pub(crate) fn is_compressed(&self) -> bool {
+        is_compressed(&self.stored)
+    }
+
+    /// The head of a message by its index, if the row is compressed.
+    pub(crate) fn head(&self, index: usize) -> Option<Bytes> {
+        let heads = self.heads.get_or_init(|| super::heads(&self.stored).collect());
+        heads.get(index).map(|head| head.fields.clone())
+    }
+
+    /// A range of the plain bytes: a slice of a plain row, or else a buffer of its own.
+    pub(crate) fn plain(&self, range: Range<usize>) -> Result<Bytes, StoreError> {
+        self.read(range, |offset, block| {
+            let mut last = self.last.borrow_mut();
+            let known = last.take().filter(|(at, _)| *at == offset);
+            let plain = known.map_or_else(|| whole(block), |(_, plain)| Ok(plain))?;
+            Ok(last.insert((offset, plain)).1.clone())
+        })
+    }
+
+    /// The same through the store's cache, for readers that come back for each message.
+    pub(crate) fn plain_cached(&self, store: &impl Read, range: Range<usize>) -> Result<Bytes, StoreError> {
+        self.read(range, |_, block| store.decompressed(block.stored, &|| whole(block)))
+    }
+
+    /// `load` gets the blocks of which only a part is wanted.
+    fn read(
+        &self,
+        range: Range<usize>,
+        load: impl Fn(usize, Block<'_>) -> Result<Bytes, StoreError>,
+    ) -> Result<Bytes, StoreError> {
+        let too_short = || StoreError("the body of a message block is too short".into());
+        if !self.is_compressed() {
+            return self.stored.get(range).map(|bytes| self.stored.slice_ref(bytes)).ok_or_else(too_short);
+        }
+        let mut out = Vec::with_capacity(range.len().min(crate::limits::PUBLISH_BYTES_MAX));
+        for (offset, block) in blocks(&self.stored).take_while(|(offset, _)| *offset < range.end) {
+            let part = range.start.saturating_sub(offset)..block.plain_bytes.min(range.end - offset);
+            if part.len() == block.plain_bytes {
+                block.decompress(&mut out)?;
+            } else if !part.is_empty() {
+                out.extend_from_slice(&load(offset, block)?[part]);
+            }
+        }
+        if out.len() == range.len() { Ok(out.into()) } else { Err(too_short()) }
+    }
+}
+
+fn whole(block: Block<'_>) -> Result<Bytes, StoreError> {
+    let mut plain = Vec::new();
+    block.decompress(&mut plain)?;
+    Ok(plain.into())
+}

@@ -1,0 +1,150 @@
+//! A batch of messages on its way into a queue.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use bytes::{Bytes, BytesMut};
+use prost::Message as _;
+
+use crate::command::Parcel;
+use crate::compression::{self, Head};
+use crate::error::Stop;
+use crate::limits::LONG_ROW_BYTES;
+use crate::message::{Message, PRIORITISED, attributes};
+use crate::reply::Refusal;
+use crate::store::{Store, StoreError};
+use crate::tables::QueueId;
+use crate::tables::row::Link;
+use crate::tx::Tx;
+
+/// Messages for a queue: their encoded lengths, their bytes back to back, and what there is in any of them.
+#[derive(Clone, Copy)]
+pub(super) struct Messages<'a> {
+    pub(super) lengths: &'a [u32],
+    /// They may be [compressed](compression).
+    pub(super) bytes: &'a Bytes,
+    pub(super) attributes: u32,
+    /// The session that they are published in; 0: none.
+    pub(super) producer: u64,
+    /// A forward rule publishes them.
+    pub(super) forwarded: bool,
+    /// They were accepted earlier, so backpressure does not apply to them.
+    pub(super) is_copy: bool,
+    /// They are one message, whose shared body is missing from `lengths` and `bytes`.
+    pub(super) link: Option<Link>,
+}
+
+impl<'a> Messages<'a> {
+    /// As a client publishes them.
+    pub(super) fn new(lengths: &'a [u32], bytes: &'a Bytes, attributes: u32, producer: u64) -> Self {
+        Self { lengths, bytes, attributes, producer, forwarded: false, is_copy: false, link: None }
+    }
+
+    /// A part of them, published in the same way.
+    pub(super) fn like<'p>(self, part: &'p Parcel) -> Messages<'p>
+    where
+        'a: 'p,
+    {
+        Messages { lengths: &part.lengths, bytes: &part.messages, attributes: part.attributes, ..self }
+    }
+
+    pub(super) fn omitted(&self) -> u32 {
+        self.link.map_or(0, Link::omitted)
+    }
+
+    pub(super) fn is_compressed(&self) -> bool {
+        compression::is_compressed(self.bytes)
+    }
+
+    /// Their plain size, without a shared body. Limits and quotas count this.
+    pub(super) fn size(&self) -> u64 {
+        compression::plain_bytes(self.bytes) as u64
+    }
+
+    /// Their plain bytes, for a batch that has to be taken apart.
+    pub(super) fn plain<S: Store>(&self, tx: &Tx<'_, S>) -> Result<Bytes, StoreError> {
+        if self.is_compressed() {
+            tx.rows.work(self.size() / LONG_ROW_BYTES as u64);
+        }
+        compression::decompress(self.bytes)
+    }
+
+    /// The bytes of consecutive messages. They stay compressed if they fill whole blocks.
+    pub(super) fn slice(&self, some: Range<usize>) -> Result<Bytes, StoreError> {
+        compression::slice(self.lengths, self.bytes, some)
+    }
+
+    /// The lengths with a shared body.
+    pub(super) fn whole_lengths(&self) -> Cow<'a, [u32]> {
+        match self.link {
+            Some(link) => self.lengths.iter().map(|length| length + link.omitted()).collect(),
+            None => self.lengths.into(),
+        }
+    }
+
+    pub(super) fn body_sizes(&self) -> Vec<u32> {
+        let size = |Head { fields, body_bytes }| {
+            let known = self.link.map(|link| link.bytes).or(body_bytes);
+            known.unwrap_or_else(|| Message::decode(fields).unwrap_or_default().body.len() as u32)
+        };
+        self.encoded_heads().map(size).collect()
+    }
+
+    /// Whether a queue takes what is special about them.
+    pub(super) fn check_attributes<S: Store>(&self, tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), Stop> {
+        if self.attributes & PRIORITISED != 0 && !tx.queue(queue)?.settings.priorities {
+            let problem = "priorities are not enabled in the queue's settings";
+            return Err(Refusal::Invalid { field: "priority", problem: problem.into() }.into());
+        }
+        let row = tx.queue(queue)?;
+        // Compaction leaves a copy without a key alone, which is better than blocking its outbox.
+        let is_compacted = !self.is_copy && row.log.is_some_and(|log| log.compaction.is_some());
+        let keys_only = row.settings.retain.latest_per_key || is_compacted;
+        if keys_only && self.heads().any(|message| message.key.is_empty()) {
+            let problem = "required, because the queue retains the latest message per key";
+            return Err(Refusal::Invalid { field: "key", problem: problem.into() }.into());
+        }
+        Ok(())
+    }
+
+    /// Some of the messages, by their numbers in ascending order: lengths, bytes and attributes. They are
+    /// copied, because a chunk is one stretch of bytes. `plain` and `offsets` are from the methods of those
+    /// names.
+    pub(super) fn some(&self, plain: &Bytes, numbers: &[usize], offsets: &[usize]) -> (Vec<u32>, Bytes, u32) {
+        let (mut lengths, mut bytes, mut found) = (Vec::new(), BytesMut::new(), 0);
+        for at in numbers.iter().copied() {
+            let end = offsets[at] + self.lengths[at] as usize;
+            let one = plain.slice(offsets[at]..end);
+            lengths.push(self.lengths[at]);
+            bytes.extend_from_slice(&one);
+            found |= attributes(&Message::decode(one).unwrap_or_default());
+        }
+        (lengths, bytes.freeze(), found)
+    }
+
+    /// Where each message begins.
+    pub(super) fn offsets(&self) -> Vec<usize> {
+        let next = |at: &mut usize, length: &u32| {
+            let begin = *at;
+            *at += *length as usize;
+            Some(begin)
+        };
+        self.lengths.iter().scan(0, next).collect()
+    }
+
+    /// Each message, without its body and content type if the batch is compressed. One that cannot be read
+    /// was not admitted, and is empty.
+    pub(super) fn heads(&self) -> impl Iterator<Item = Message> {
+        self.encoded_heads().map(|head| Message::decode(head.fields).unwrap_or_default())
+    }
+
+    fn encoded_heads(&self) -> impl Iterator<Item = Head> {
+        let (lengths, mut at) = (if self.is_compressed() { &[] } else { self.lengths }, 0);
+        let plain = lengths.iter().map(move |length| {
+            let from = at;
+            at += *length as usize;
+            Head { fields: self.bytes.slice(from..at), body_bytes: None }
+        });
+        compression::heads(self.bytes).chain(plain)
+    }
+}

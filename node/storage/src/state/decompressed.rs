@@ -1,0 +1,59 @@
+//! A small cache of decompressed blocks. Consumers that lease single messages, as with order by key, would
+//! otherwise decompress a block once for each of its messages.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+/// Counts the blocks in both forms.
+const BYTES_MAX: usize = 4 << 20;
+/// Bounds the search.
+const BLOCKS_MAX: usize = 64;
+
+/// Compressed blocks with their contents, the last used at the end. A block is compared as a whole, because
+/// a user could make the checksums of two collide.
+#[derive(Default)]
+pub(crate) struct Decompressed(Mutex<VecDeque<(Box<[u8]>, Bytes)>>);
+
+impl Decompressed {
+    pub fn get<E>(&self, block: &[u8], decompress: impl Fn() -> Result<Bytes, E>) -> Result<Bytes, E> {
+        let mut all = self.0.lock();
+        let known = all.iter().rposition(|(stored, _)| **stored == *block).and_then(|at| all.remove(at));
+        if let Some((stored, plain)) = known {
+            all.push_back((stored, plain.clone()));
+            return Ok(plain);
+        }
+        drop(all);
+        let plain = decompress()?;
+        let mut all = self.0.lock();
+        all.push_back((block.into(), plain.clone()));
+        while all.len() > BLOCKS_MAX
+            || all.iter().map(|(stored, plain)| stored.len() + plain.len()).sum::<usize>() > BYTES_MAX
+        {
+            all.pop_front();
+        }
+        Ok(plain)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[test]
+    fn block_is_decompressed_once_until_newer_ones_evict_it() {
+        let (cache, calls) = (Decompressed::default(), Cell::new(0));
+        let calls_after = |block: u8| {
+            let decompress = || {
+                calls.set(calls.get() + 1);
+                Ok::<_, ()>(Bytes::from(vec![block; BYTES_MAX / 3]))
+            };
+            assert_eq!(cache.get(&[block], decompress).unwrap()[0], block);
+            calls.get()
+        };
+        assert_eq!([1, 1, 2, 1, 3, 1, 2].map(calls_after), [1, 1, 2, 2, 3, 3, 4]);
+    }
+}

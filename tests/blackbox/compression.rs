@@ -1,0 +1,70 @@
+//! Tests compression with real processes.
+
+use serde_json::json;
+
+use crate::harness::curl::Curl;
+use crate::harness::{Cluster, orders};
+
+fn run(cluster: &Cluster, line: &str) -> String {
+    cluster.quorate(&line.split(' ').collect::<Vec<_>>()).ok().stdout
+}
+
+#[test]
+fn compressed_and_plain_batches_survive_a_crash_and_a_restore_in_order() {
+    let mut cluster = Cluster::start(3, &[]);
+    let lines = orders::file(2000);
+    let file = cluster.file("orders", &lines);
+    run(&cluster, "queue create q --compression none");
+    let mut sizes = vec![(0, 0)];
+    for setting in ["none", "lz4", "zstd"] {
+        run(&cluster, &format!("queue update q --compression {setting}"));
+        assert_eq!(cluster.json(&["queue", "show", "q"])["compression"], setting);
+        run(&cluster, &format!("publish q --file {file}"));
+        sizes.push((cluster.stat("q", "bytes"), cluster.stat("q", "stored_bytes")));
+    }
+    let [none, lz4, zstd] = [1, 2, 3].map(|at| sizes[at].1 - sizes[at - 1].1);
+    assert_eq!((none, 3 * none), (sizes[1].0, sizes[3].0), "`bytes` counts plain messages");
+    assert!(2 * lz4 < none && zstd < lz4, "{sizes:?}");
+    assert!(run(&cluster, "stat q").contains("STORED"));
+
+    cluster.kill_all();
+    cluster.start_all();
+    cluster.converge();
+    let backup = cluster.path("backup");
+    run(&cluster, &format!("cluster backup {backup}"));
+    assert!(std::fs::metadata(&backup).expect("a backup").len() < sizes[3].0 * 3 / 4);
+    assert!(run(&cluster, "receive q --count 6000 --body") == lines.repeat(3));
+    assert_eq!(cluster.stat("q", "stored_bytes"), 0);
+
+    let mut restored = Cluster::prepare(1, &[]);
+    restored.quorate(&["cluster", "restore", &backup, "--data-dir", &restored.path("n1")]).ok();
+    restored.start_all();
+    assert_eq!(restored.stat("q", "stored_bytes"), sizes[3].1);
+    assert!(run(&restored, "receive q --count 6000 --body") == lines.repeat(3));
+}
+
+#[test]
+fn compression_setting_is_kept_by_other_updates_and_by_export_and_import() {
+    let cluster = Cluster::start(1, &[]);
+    let api = Curl::new(&cluster.nodes()[0].http_addr);
+    let setting = |queue: &str| cluster.json(&["queue", "show", queue])["compression"].take();
+    api.ok("PUT /v1/queues/q", json!({ "compression": "zstd" }).to_string());
+    api.call("PUT /v1/queues/r", json!({ "compression": "gzip" }).to_string()).fails(400, "compression");
+    run(&cluster, "queue create q");
+    run(&cluster, "queue update q --ttl 1h");
+    api.header("If-Match: *").ok("PUT /v1/queues/q", "{}");
+    assert_eq!(api.get("/v1/queues/q")["settings"]["compression"], "zstd");
+
+    run(&cluster, "queue create split --partitions 2 --shards 1 --compression none");
+    run(
+        &cluster,
+        &format!("publish split --partition 1 --file {}", cluster.file("orders", orders::file(500))),
+    );
+    assert_eq!(cluster.stat("split", "stored_bytes"), cluster.stat("split", "bytes"));
+
+    let exported = cluster.file("definitions", run(&cluster, "export"));
+    run(&cluster, "queue delete q");
+    run(&cluster, "queue update split --compression lz4");
+    run(&cluster, &format!("import {exported}"));
+    assert_eq!([setting("q"), setting("split")], ["zstd", "none"]);
+}
