@@ -1729,8 +1729,8 @@ pub struct StatResponse {
     /// reached their own yet. Set by Stat.
     #[prost(uint64, tag = "21")]
     pub in_transit: u64,
-    /// How much of `bytes` compression saves. An estimate if the queue also stores
-    /// messages that this subscription is done with.
+    /// How much of `bytes` compression saves. An estimate if messages finish out of
+    /// order.
     #[prost(uint64, tag = "22")]
     pub saved_bytes: u64,
 }

@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_empty_fields_are_rejected_before_decoding() {
+    fn request_with_too_many_empty_fields_is_rejected_before_decoding() {
         let many = [0x3a, 0].repeat(4 << 20);
         assert!(!decodes::<v1::TransactRequest>(&many), "settles");
         let nested = |tag: u8, inner: &[u8]| {

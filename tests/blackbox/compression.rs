@@ -10,7 +10,7 @@ fn run(cluster: &Cluster, line: &str) -> String {
 }
 
 #[test]
-fn compressed_and_plain_batches_survive_a_crash_and_a_restore_in_order() {
+fn queue_with_mixed_compression_keeps_its_messages_after_a_crash_or_restore() {
     let mut cluster = Cluster::start(3, &[]);
     let lines = orders::file(2000);
     let file = cluster.file("orders", &lines);
@@ -44,13 +44,15 @@ fn compressed_and_plain_batches_survive_a_crash_and_a_restore_in_order() {
 }
 
 #[test]
-fn compression_setting_is_kept_by_other_updates_and_by_export_and_import() {
+fn compression_setting_survives_unrelated_queue_updates_and_reimport() {
     let cluster = Cluster::start(1, &[]);
     let api = Curl::new(&cluster.nodes()[0].http_addr);
     let setting = |queue: &str| cluster.json(&["queue", "show", queue])["compression"].take();
     api.ok("PUT /v1/queues/q", json!({ "compression": "zstd" }).to_string());
     api.call("PUT /v1/queues/r", json!({ "compression": "gzip" }).to_string()).fails(400, "compression");
     run(&cluster, "queue create q");
+    cluster.quorate(&["queue", "create", "q", "--compression", "none"]).fails(1, &["with compression zstd"]);
+    run(&cluster, "queue create usual");
     run(&cluster, "queue update q --ttl 1h");
     api.header("If-Match: *").ok("PUT /v1/queues/q", "{}");
     assert_eq!(api.get("/v1/queues/q")["settings"]["compression"], "zstd");
@@ -65,6 +67,7 @@ fn compression_setting_is_kept_by_other_updates_and_by_export_and_import() {
     let exported = cluster.file("definitions", run(&cluster, "export"));
     run(&cluster, "queue delete q");
     run(&cluster, "queue update split --compression lz4");
+    run(&cluster, "queue update usual --compression none");
     run(&cluster, &format!("import {exported}"));
-    assert_eq!([setting("q"), setting("split")], ["zstd", "none"]);
+    assert_eq!(["q", "split", "usual"].map(setting), ["zstd", "none", "lz4"]);
 }

@@ -117,6 +117,25 @@ pub(crate) async fn on_create(
     }))
 }
 
+/// Sets the compression that came with a create, unless the queue already has another than the default.
+pub(crate) async fn compression_on_create(
+    client: &Client,
+    name: &str,
+    wanted: Compression,
+) -> Result<(), Error> {
+    if [Compression::default(), wanted].contains(&client.queues().details(name).await?.compression) {
+        return client.queues().set_compression(name, wanted).await.map(drop);
+    }
+    Err(Error::Refused(Refusal {
+        reason: Reason::QueueExists,
+        message: format!("queue {name:?} already exists with different settings (compression)"),
+        action: "update it instead".into(),
+        retry: false,
+        details: [("queue", name)].into_iter().collect(),
+        unmet: None,
+    }))
+}
+
 /// The settings of a queue, and of one of its subscriptions if that exists.
 pub(crate) async fn current(
     client: &Client,

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn consecutive_random_bodies_share_no_bytes_that_a_compressor_could_use() {
+    fn random_message_bodies_contain_no_repeated_byte_sequences() {
         let mut seen = std::collections::BTreeSet::new();
         for seq in 0..100 {
             let body = Payload { producer: 0, seq, sent: Duration::ZERO }.encode(1024);

@@ -162,6 +162,8 @@ def test_a_message_names_its_queue_and_subscription(queue):
 def test_compression_is_set_kept_by_other_updates_and_reset(client):
     queue, body = client.queue("q"), "all work and no play " * 500
     queue.create(compression="none")
+    with pytest.raises(errors.QueueExistsError, match="compression"):
+        queue.create(compression="zstd")
     queue.update(max_length=9)
     queue.publish(body)
     assert (queue.settings()["compression"], queue.stats().stored_bytes) == ("none", queue.stats().bytes)

@@ -60,7 +60,7 @@ pub struct StatDetails {
     pub stat: QueueStat,
     /// Messages that are committed, but have not reached their partition.
     pub in_transit: u64,
-    /// [`QueueStat::bytes`] after compression. An estimate if the queue also stores other messages.
+    /// [`QueueStat::bytes`] after compression. An estimate if messages finish out of order.
     pub stored_bytes: u64,
 }
 

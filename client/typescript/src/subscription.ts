@@ -38,7 +38,7 @@ export interface Stats {
   readonly expired: number;
   /** Messages on their way to their partition, which no other count includes. */
   readonly inTransit: number;
-  /** `bytes` after compression. An estimate if the queue also stores other messages. */
+  /** `bytes` after compression. An estimate if messages finish out of order. */
   readonly storedBytes: number;
   /** Of the oldest unfinished message; `0n` if there is none. */
   readonly firstPosition: bigint;

@@ -38,7 +38,8 @@ Examples:
 
 A partitioned queue has a row for each partition, and their total. IN TRANSIT
 counts messages that entered there and have not reached their own partition.
-STORED appears if compression makes the backlog smaller than BYTES.
+STORED appears if compression makes the backlog smaller than BYTES. It is an
+estimate if messages finish out of order.
 ")]
 pub(super) struct Args {
     #[command(flatten)]
@@ -197,7 +198,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn publish_rate_is_the_growth_of_the_last_position_per_second() {
+    fn publish_rate_is_computed_from_two_samples_of_the_last_message_position() {
         let first = Instant::now();
         let rate = |ms, last| published((first, 10), (first + Duration::from_millis(ms), last));
         assert_eq!(rate(500, 35), Some("50.0".into()));

@@ -355,7 +355,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_injected_bug_has_a_name_and_a_violated_guarantee() {
+    fn every_injectable_bug_declares_its_name_and_the_guarantee_it_violates() {
         assert!(Bug::ALL.len() >= 24);
         for bug in Bug::ALL {
             assert_eq!(Bug::from_name(bug.name()), Some(*bug), "{bug:?}");

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn simulated_cpu_cost_is_charged_once_and_tracked_memory_is_released_on_drop() {
+    fn simulation_hooks_account_for_cpu_time_and_memory() {
         let scope = install(Rc::new(Only::default()));
         crate::touched(2, 9);
         crate::touched(3, 0);

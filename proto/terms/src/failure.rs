@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stack_trace_is_truncated_and_cannot_be_injected_through_the_failure_reason() {
+    fn failure_reason_and_stack_trace_stay_separate_when_encoded_together() {
         let joined = join("a\0b", &"é".repeat(STACK_BYTES_MAX));
         assert_eq!(split(&joined), ("a b", &*"é".repeat(STACK_BYTES_MAX / 2)));
         assert_eq!(split(&join("a", "")), ("a", ""));

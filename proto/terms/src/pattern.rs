@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn pattern_covers_another_only_if_it_matches_all_its_subjects() {
+    fn pattern_covers_another_pattern_only_if_it_matches_a_superset_of_subjects() {
         let cases = [
             (">", "a.>", true),
             ("a.>", "a.>", true),

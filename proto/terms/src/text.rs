@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn error_names_an_unsupported_encoding() {
+    fn decoding_non_utf8_text_fails_with_an_error_that_names_the_encoding() {
         for utf16 in [&b"\xFF\xFEa\0"[..], b"\xFE\xFF\0a", b"a\0b\0", b"\0a\0b"] {
             assert!(matches!(decode(utf16), Err(Error::Utf16)), "{utf16:?}");
         }

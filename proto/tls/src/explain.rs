@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tls_errors_are_explained_from_their_type_or_text() {
+    fn tls_error_explanation_is_chosen_by_error_type_or_message() {
         let typed = rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
         let wrapped = io::Error::new(io::ErrorKind::InvalidData, typed);
         assert!(explain(&wrapped).is_some_and(|why| why.contains("authority")));

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn files_from_windows_give_the_same_certificates_and_secrets() {
+    fn certificate_and_secret_files_may_have_a_bom_and_crlf_line_endings() {
         let clean = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
         let saved = format!("\u{feff}{}", clean.replace('\n', "\r\n"));
         let read = |bytes: &[u8]| certificates(file(bytes).path()).unwrap();

@@ -98,7 +98,7 @@ async fn members_accept_only_peers_from_their_own_cluster() {
 }
 
 #[tokio::test]
-async fn clients_verify_servers_and_need_a_certificate_when_required() {
+async fn client_handshake_fails_unless_every_required_certificate_is_valid() {
     let dir = tempfile::tempdir().expect("a directory");
     let (own, other) = (Authority::new(dir.path(), "own"), Authority::new(dir.path(), "other"));
     let server = own.issue("server", None, 2999);

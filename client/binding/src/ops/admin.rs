@@ -79,7 +79,7 @@ pub(super) async fn run(
             let created = new.await?.created;
             update::on_create(&subs, "default", &options, Reason::QueueExists).await?;
             if let Some(compression) = compression {
-                queues.set_compression(&queue, compression).await?;
+                update::compression_on_create(&state.client, &queue, compression).await?;
             }
             created.into()
         }

@@ -95,4 +95,4 @@ class Stats:
     in_transit: int = 0
     """Messages on their way to their partition, which no other counter includes."""
     stored_bytes: int = 0
-    """`bytes` after compression. An estimate if the queue also stores other messages."""
+    """`bytes` after compression. An estimate if messages finish out of order."""

@@ -270,10 +270,10 @@ impl Plan {
         Ok(())
     }
 
-    /// Without `compression` in the file, it stays as it is.
     fn compression(&mut self, path: [&str; 2], there: Option<&Queue>, wanted: &Queue) {
         let old = there.and_then(|there| there.compression).unwrap_or_default();
-        if let Some(new) = wanted.compression.filter(|new| *new != old) {
+        let new = wanted.compression.unwrap_or_default();
+        if new != old {
             let [before, after] = [old, new].map(|one| Queue { compression: Some(one), ..Queue::default() });
             self.add(&path, Action::SetCompression(new.into()), changes(&before, &after));
         }

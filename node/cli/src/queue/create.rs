@@ -135,7 +135,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         args.queue_options.add_to(&client, &args.name).await?;
     }
     let has_new_limits = args.default_subscription.limits.apply(&client, &args.name, "default").await?;
-    let has_new_compression = compression::apply(args.compression, &client, &args.name).await?;
+    let has_new_compression = compression::on_create(args.compression, &client, &args.name).await?;
     let updated = match (has_new_limits, has_new_compression) {
         (true, true) => Some("limits and compression were"),
         (true, false) => Some("limits were"),

@@ -18,7 +18,7 @@ pub struct Stats {
     pub parked: u64,
     /// The size of the messages that are not done.
     pub bytes: u64,
-    /// Their size after compression. An estimate if the queue also stores other messages.
+    /// Their size after compression. An estimate if messages finish out of order.
     #[serde(default)]
     pub stored_bytes: u64,
     /// The age of the oldest of them.

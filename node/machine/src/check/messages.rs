@@ -43,7 +43,7 @@ fn ids(store: &impl Read, id: QueueId) -> Result<(), String> {
 }
 
 pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Queue) -> Result<(), String> {
-    let (mut end, mut compressed) = (1, (0, 0));
+    let (mut end, mut saved) = (1, 0);
     let rows = scan(store, &key::of_queue(Table::Chunk, id))?;
     let bodies = scan(store, &key::of_queue(Table::Body, id))?.len();
     // Deleted chunks leave theirs to messages that are still to be forwarded.
@@ -66,9 +66,10 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Que
             format!("{id:?}: checksum mismatch in the message bodies at position {}", chunk.first)
         })?;
         let plain = crate::compression::decompress(body.stored()).map_err(failed)?;
-        if let Some(bytes) = chunk.compressed_bytes() {
-            compressed = (compressed.0 + plain.len() as u64, compressed.1 + bytes);
-        }
+        let before = std::mem::replace(&mut saved, chunk.saved_up_to(end));
+        ensure(before <= chunk.saved_up_to(chunk.first) && saved <= queue.bytes_saved, || {
+            format!("{id:?} miscounts the bytes that compression saved up to position {}", chunk.first)
+        })?;
         ensure(chunk.offset(end) == plain.len(), || {
             format!("{id:?}: the message lengths at position {} do not match the stored bodies", chunk.first)
         })?;
@@ -91,9 +92,6 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Que
             format!("{id:?}: the message block at {} is outside the retention limits", chunk.first)
         })?;
     }
-    ensure((queue.compressed_from, queue.compressed_to) == compressed, || {
-        format!("{id:?} miscounts its compressed bytes, which are {compressed:?}")
-    })?;
     ids(store, id)?;
     retain::check(store, view, id, queue)?;
     ensure(end <= queue.next_position, || format!("{id:?} has messages past its last position"))

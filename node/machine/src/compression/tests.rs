@@ -39,7 +39,7 @@ fn every_range_of_a_compressed_batch_reads_back_unchanged() {
 }
 
 #[test]
-fn heads_have_everything_but_the_body_and_content_type() {
+fn compressed_batch_exposes_message_metadata_without_the_body_or_content_type() {
     let (lengths, plain) = batch(24);
     let stored = compress(Compression::Lz4, Policy::EVERYTHING, &lengths, &plain).expect("it is compressed");
     assert_eq!(heads(&stored).count(), 24);
@@ -70,7 +70,7 @@ fn flipping_any_bit_of_a_block_never_yields_different_messages() {
 }
 
 #[test]
-fn block_that_understates_its_size_is_rejected_without_expanding_further() {
+fn decompression_fails_as_soon_as_a_block_exceeds_its_declared_size() {
     let encoded = Message { body: vec![0; 1 << 20].into(), ..Message::default() }.encode_to_vec();
     for codec in CODECS {
         let stored = compress(codec, Policy::DEFAULT, &[encoded.len() as u32], &encoded);
@@ -85,7 +85,7 @@ fn block_that_understates_its_size_is_rejected_without_expanding_further() {
 }
 
 #[test]
-fn small_and_incompressible_batches_stay_plain() {
+fn small_and_incompressible_batches_stay_uncompressed() {
     let noise = |count: u64| {
         (0..count).flat_map(|at| twox_hash::XxHash3_64::oneshot(&at.to_le_bytes()).to_le_bytes())
     };

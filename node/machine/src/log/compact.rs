@@ -216,7 +216,8 @@ fn split<S: Store>(
         let bytes = Bytes::copy_from_slice(&chunk.stretch(&body, first, end)?);
         let lengths = Vec::from_iter(stretch.iter().map(|at| chunk.bytes(*at, at + 1) as u32));
         let lanes = stretch.iter().filter(|_| chunk.has(KEYED)).map(|at| chunk.lane(*at)).collect();
-        let columns = Columns { lanes, forwarded: chunk.was_forwarded(), ..Columns::default() };
+        let (forwarded, saved_before) = (chunk.was_forwarded(), chunk.saved_up_to(first));
+        let columns = Columns { lanes, forwarded, saved_before, ..Columns::default() };
         let row =
             Chunk::encode(chunk.published_at_ms(), chunk.bytes_up_to(first), &lengths, &bytes, &columns);
         tx.namespace(id.namespace)?.bytes += bytes.len() as u64;

@@ -182,15 +182,13 @@ pub(super) fn write<S: Store>(
     let priority_max = if tx.version >= crate::versions::EXCHANGES { PRIORITY_MAX } else { 9 };
     let queue = tx.queue(id)?;
     let columns = columns(messages, published_at_ms, &queue.settings, priority_max);
+    let columns = Columns { saved_before: queue.bytes_saved, ..columns };
     let row =
         Chunk::encode(published_at_ms, queue.bytes_published, &messages.whole_lengths(), bytes, &columns);
     let first_position = queue.next_position;
     queue.next_position += lengths.len() as u64;
     queue.bytes_published += size + u64::from(messages.omitted());
-    if messages.is_compressed() {
-        queue.compressed_from += size;
-        queue.compressed_to += bytes.len() as u64;
-    }
+    queue.bytes_saved += size.saturating_sub(bytes.len() as u64);
     let key = key::chunk(id, first_position);
     let chunk = Chunk::decode(&key, row.clone())?;
     tx.rows.insert(&key, row)?;

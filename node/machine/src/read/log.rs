@@ -141,7 +141,7 @@ pub(super) fn size(store: &impl Read, id: QueueId, row: &Queue) -> Result<Stat, 
         stat.first_position = chunk.first.max(base + start);
         stat.length = row.published_from(stat.first_position);
         stat.bytes = row.bytes_published.saturating_sub(chunk.bytes_up_to(stat.first_position));
-        stat.saved_bytes = super::stat::saved_bytes(row, stat.bytes);
+        stat.saved_bytes = super::stat::saved_bytes(row, (&chunk, stat.first_position), stat.bytes);
         stat.oldest_age_ms = now_ms(store)?.saturating_sub(chunk.published_at_ms());
     }
     Ok(stat)

@@ -6,6 +6,7 @@ use super::error::ReadError;
 use super::rows::find;
 use crate::store::{Read, StoreError};
 use crate::subs::runs;
+use crate::tables::chunk::Chunk;
 pub use crate::tables::row::Counts;
 use crate::tables::row::{Queue, Sub};
 use crate::tables::time::now_ms;
@@ -28,7 +29,7 @@ pub struct Stat {
     pub parked: u64,
     /// Encoded size of the messages that are not done, in bytes.
     pub bytes: u64,
-    /// How much of `bytes` compression saves. An estimate if the queue also stores other messages.
+    /// How much of `bytes` compression saves. An estimate if messages finish out of order.
     pub saved_bytes: u64,
     /// The first position that is not done; 0 if there is none.
     pub first_position: u64,
@@ -74,17 +75,20 @@ pub(super) fn count(store: &impl Read, id: SubId, queue: &Queue, sub: &Sub) -> R
         None if in_tail > 0 => sub.cursor,
         None => 0,
     };
-    let oldest_age_ms = match first_position {
-        0 => 0,
+    let bytes = queue.bytes_published - sub.bytes_done;
+    let (oldest_age_ms, saved_bytes) = match first_position {
+        0 => (0, 0),
         first => {
             let chunk = chunk::holding(store, id.queue, first)?;
-            now_ms(store)?.saturating_sub(chunk.published_at_ms())
+            (
+                now_ms(store)?.saturating_sub(chunk.published_at_ms()),
+                saved_bytes(queue, (&chunk, first), bytes),
+            )
         }
     };
     let ready = in_tail + sub.returned + sub.queued - sub.queued_parked;
     let parked = sub.parked + sub.queued_parked;
     let counted = if planted(Bug::LengthMiscounted) { 0 } else { sub.retrying };
-    let bytes = queue.bytes_published - sub.bytes_done;
     Ok(Stat {
         length: ready + sub.leased + sub.delayed + counted + parked,
         ready,
@@ -93,7 +97,7 @@ pub(super) fn count(store: &impl Read, id: SubId, queue: &Queue, sub: &Sub) -> R
         retrying: sub.retrying,
         parked,
         bytes,
-        saved_bytes: saved_bytes(queue, bytes),
+        saved_bytes,
         first_position,
         last_position: queue.next_position - 1,
         published: queue.published_from(1),
@@ -105,8 +109,10 @@ pub(super) fn count(store: &impl Read, id: SubId, queue: &Queue, sub: &Sub) -> R
     })
 }
 
-/// What compression saves of so many of a queue's bytes, at the ratio of its compressed chunks.
-pub(super) fn saved_bytes(queue: &Queue, bytes: u64) -> u64 {
-    let saved = u128::from(queue.compressed_from.saturating_sub(queue.compressed_to));
-    (saved * u128::from(bytes.min(queue.compressed_from)) / u128::from(queue.compressed_from.max(1))) as u64
+/// What compression saves of so many bytes, which lie between the position `first` in `chunk` and the end of
+/// the queue. If that range has gaps, they count with its average ratio.
+pub(super) fn saved_bytes(queue: &Queue, (chunk, first): (&Chunk, u64), bytes: u64) -> u64 {
+    let all = queue.bytes_published.saturating_sub(chunk.bytes_up_to(first));
+    let saved = queue.bytes_saved.saturating_sub(chunk.saved_up_to(first)).min(all);
+    (u128::from(saved) * u128::from(bytes.min(all)) / u128::from(all.max(1))) as u64
 }

@@ -100,12 +100,6 @@ pub(crate) fn forget_with<S: Store>(
     let omitted = shared::link_of(tx, queue, chunk.first)?.map_or(0, |link| link.omitted().into());
     let counts = tx.namespace(queue.namespace)?;
     counts.bytes = (counts.bytes + omitted).saturating_sub(chunk.bytes(chunk.first, chunk.end()));
-    if let Some(stored) = chunk.compressed_bytes()
-        && let Some(row) = tx.find_queue(queue)?
-    {
-        row.compressed_from = row.compressed_from.saturating_sub(chunk.bytes(chunk.first, chunk.end()));
-        row.compressed_to = row.compressed_to.saturating_sub(stored);
-    }
     ready_limit::forget_sizes(tx, queue, chunk.first)?;
     ids::forget(tx, queue, chunk)?;
     forward::forget_body(tx, queue, chunk.first)

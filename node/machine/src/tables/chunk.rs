@@ -2,14 +2,14 @@
 //!
 //! Layout: flags (1 byte: the bits of [`crate::message::attributes`], [`SAME_EXPIRY`], [`KEY_HASHES`] and
 //! [`FORWARDED`]), publish time (u64, ms), xxh3-128 of the body row, and encoded bytes published to the queue
-//! before this chunk (u64, with the bit [`COMPRESSED`]). With [`SAME_EXPIRY`], the shared expiry time (u64, ms)
-//! follows, and with [`COMPRESSED`] the length of the body row (u32). Then comes each message's end offset
-//! (u32) in the plain body.
+//! before this chunk (u64, with the bits [`SAVED`] and [`COMPRESSED`]). These follow if flagged: the shared
+//! expiry time (u64, ms), the bytes that compression saved before this chunk (u64), and the length of the
+//! compressed body row (u32). Then comes each message's end offset (u32) in the plain body. Storing end
+//! offsets makes the size of any range one subtraction.
 //!
-//! Last are the per-message arrays, each present only if flagged:
-//! key hash (u64, 0: none), due time (u64, ms), expiry time (u64, ms, 0: never), priority (1 byte), id hash
-//! (u128, 0: none), xxh3-128 of the key (u128). Storing end offsets makes the size of any range one
-//! subtraction.
+//! Last are the per-message arrays, each present only if flagged: key hash (u64, 0: none), due time (u64,
+//! ms), expiry time (u64, ms, 0: never), priority (1 byte), id hash (u128, 0: none), xxh3-128 of the key
+//! (u128).
 
 use bytes::{BufMut, Bytes, BytesMut};
 use twox_hash::XxHash3_128;
@@ -35,6 +35,8 @@ const KEY_HASHES: u8 = 1 << 6;
 const FORWARDED: u8 = 1 << 7;
 /// The body row is compressed. The flags have no bit left for this. Since version 6.
 const COMPRESSED: u64 = 1 << 63;
+/// Compression has saved bytes in earlier chunks of the queue. Since version 6.
+const SAVED: u64 = 1 << 62;
 const BYTES_BEFORE_AT: usize = 25;
 
 /// What messages have besides their bytes: for each of them, or empty if none has it.
@@ -49,6 +51,8 @@ pub(crate) struct Columns {
     pub(crate) all_expire_ms: u64,
     pub(crate) key_hashes: Vec<u128>,
     pub(crate) forwarded: bool,
+    /// What compression has saved in all earlier chunks of the queue.
+    pub(crate) saved_before: u64,
 }
 
 /// The values that a chunk may have for each message, in their order, with their lengths.
@@ -78,9 +82,13 @@ fn width_of(flags: u8) -> usize {
 
 /// Length of what precedes the end offsets. `None` if the row is too short to tell.
 fn head_bytes(row: &[u8]) -> Option<usize> {
-    let is_compressed = u64::from_be_bytes(*row.get(BYTES_BEFORE_AT..)?.first_chunk()?) & COMPRESSED != 0;
-    let expiry = if row[0] & SAME_EXPIRY == 0 { 0 } else { TIME_BYTES };
-    Some(HEAD_BYTES + expiry + if is_compressed { END_BYTES } else { 0 })
+    let bits = u64::from_be_bytes(*row.get(BYTES_BEFORE_AT..)?.first_chunk()?);
+    let optional = [(bits & SAVED != 0, TIME_BYTES), (bits & COMPRESSED != 0, END_BYTES)];
+    Some(saved_at(row[0]) + optional.iter().filter(|(has, _)| *has).map(|(_, bytes)| bytes).sum::<usize>())
+}
+
+fn saved_at(flags: u8) -> usize {
+    HEAD_BYTES + if flags & SAME_EXPIRY == 0 { 0 } else { TIME_BYTES }
 }
 
 impl Chunk {
@@ -103,13 +111,19 @@ impl Chunk {
             | flag(columns.forwarded, FORWARDED.into())
             | flag(columns.all_expire_ms != 0, SAME_EXPIRY.into());
         let each = END_BYTES + width_of(flags);
-        let mut row = Vec::with_capacity(HEAD_BYTES + TIME_BYTES + END_BYTES + lengths.len() * each);
+        let mut row = Vec::with_capacity(HEAD_BYTES + 2 * TIME_BYTES + END_BYTES + lengths.len() * each);
         row.put_u8(flags);
         row.put_u64(published_at_ms);
         row.put_u128(XxHash3_128::oneshot(body));
-        row.put_u64(bytes_before | if is_compressed(body) { COMPRESSED } else { 0 });
+        let bit = |has: bool, bit: u64| if has { bit } else { 0 };
+        row.put_u64(
+            bytes_before | bit(columns.saved_before != 0, SAVED) | bit(is_compressed(body), COMPRESSED),
+        );
         if columns.all_expire_ms != 0 {
             row.put_u64(columns.all_expire_ms);
+        }
+        if columns.saved_before != 0 {
+            row.put_u64(columns.saved_before);
         }
         if is_compressed(body) {
             row.put_u32(body.len() as u32);
@@ -176,7 +190,16 @@ impl Chunk {
 
     /// Encoded size of what the queue was published before, in bytes.
     pub(crate) fn bytes_before(&self) -> u64 {
-        self.u64_at(BYTES_BEFORE_AT) & !COMPRESSED
+        self.u64_at(BYTES_BEFORE_AT) & !(SAVED | COMPRESSED)
+    }
+
+    /// What compression has saved of [`Chunk::bytes_up_to`]. A chunk's messages share its saving by size.
+    pub(crate) fn saved_up_to(&self, position: u64) -> u64 {
+        let has_saved = self.u64_at(BYTES_BEFORE_AT) & SAVED != 0;
+        let size = self.bytes(self.first, self.end());
+        let own = self.compressed_bytes().map_or(0, |stored| size.saturating_sub(stored));
+        let before = if has_saved { self.u64_at(saved_at(self.row[0])) } else { 0 };
+        before + own * self.bytes(self.first, position) / size.max(1)
     }
 
     /// The length of its body row, if that is compressed.
@@ -444,7 +467,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn short_messages_are_copied_out_of_the_entry_buffer() {
+    fn short_messages_are_copied_instead_of_sharing_the_log_entry_buffer() {
         let lengths = [1024, COPY_BELOW_BYTES as u32];
         let body = Bytes::from(vec![7; lengths.iter().sum::<u32>() as usize]);
         let row = Chunk::encode(1, 0, &lengths, &body, &Columns::default());

@@ -180,12 +180,9 @@ pub(crate) struct Queue {
     /// Set if it is a log queue.
     #[prost(message, optional, tag = "30")]
     pub log: Option<Log>,
-    /// The plain size of its compressed chunks.
+    /// What compression has saved of `bytes_published`.
     #[prost(uint64, tag = "31")]
-    pub compressed_from: u64,
-    /// Their stored size.
-    #[prost(uint64, tag = "32")]
-    pub compressed_to: u64,
+    pub bytes_saved: u64,
 }
 
 /// Positions that were left out.

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
-    Batch, Compression, CreateQueue, CreateSub, Filter, Measured, Op, Order, Publish, PublishTo,
-    PutNamespace, QueueSettings, Quotas, Transact, UpdateQueue,
+    Batch, Compression, CreateQueue, CreateSub, Filter, Measured, Op, Order, Publish, PublishTo, Purge,
+    PutNamespace, QueueSettings, Quotas, Retain, Transact, UpdateQueue,
 };
 use quorate_machine::compression::{Policy, is_compressed};
 use quorate_machine::effect::Effect;
@@ -87,7 +87,7 @@ fn damaged(bytes: &[u8]) -> Bytes {
 }
 
 #[test]
-fn each_queue_stores_batches_with_its_own_compression_and_reports_the_plain_size() {
+fn queue_stores_batches_with_its_configured_compression_codec() {
     use Compression::{Lz4, None, Unspecified, Zstd};
     let saved = [None, Unspecified, Lz4, Zstd].map(|setting| {
         let mut store = set_up([with("q", setting)]);
@@ -141,7 +141,24 @@ fn damaged_compressed_batch_is_reported_instead_of_delivered() {
 }
 
 #[test]
-fn byte_limits_and_quotas_count_the_plain_size() {
+fn saved_bytes_leave_out_retained_batches_that_are_finished() {
+    let retain = Retain { until_done: true, for_ms: 60_000, ..Retain::default() };
+    let queue = QueueSettings { retain, ..QueueSettings::default() };
+    let mut store = set_up([CreateQueue { name: "q".into(), queue, ..CreateQueue::default() }.into()]);
+    run(&mut store, [publish(orders("q", 0..90)).into()]);
+    run(&mut store, [Purge { name: "q".into(), ..Purge::default() }.into()]);
+    // The second batch is too small to be compressed.
+    for (numbers, unfinished) in [(90..91, 1), (91..99, 2)] {
+        run(&mut store, [publish(orders("q", numbers)).into()]);
+        let stat = read::stat(&store, "", "q", "").expect("it exists");
+        let stored: Vec<usize> = bodies(&store)[1..].iter().map(|(_, body)| body.len()).collect();
+        assert_eq!(stored.len(), unfinished);
+        assert_eq!(stat.bytes - stat.saved_bytes, stored.iter().sum::<usize>() as u64);
+    }
+}
+
+#[test]
+fn byte_limits_and_quotas_count_the_uncompressed_size() {
     let size = orders("q", 0..9).messages.len() as u64;
     for (max_bytes, bytes, fits) in [(size, size, true), (size - 1, 0, false), (0, size - 1, false)] {
         let queue = QueueSettings { max_bytes, ..QueueSettings::default() };
@@ -156,7 +173,7 @@ fn byte_limits_and_quotas_count_the_plain_size() {
 }
 
 #[test]
-fn routed_batch_is_compressed_only_if_all_its_queues_ask_for_the_same() {
+fn routed_batch_is_compressed_only_if_all_target_queues_use_the_same_codec() {
     let mut store = set_up([with("a", Compression::Lz4), bind("amq.topic", "a", "#")]);
     run(&mut store, [transact(orders(EXCHANGES, 0..9))]);
     run(&mut store, [with("b", Compression::None), bind("amq.topic", "b", "#")]);
@@ -169,7 +186,7 @@ fn routed_batch_is_compressed_only_if_all_its_queues_ask_for_the_same() {
 }
 
 #[test]
-fn client_that_does_not_know_compression_neither_resets_it_nor_conflicts_with_it() {
+fn requests_that_omit_the_compression_setting_keep_the_queues_existing_codec() {
     let mut store = set_up([with("q", Compression::Zstd)]);
     let update = UpdateQueue { name: "q".into(), ..UpdateQueue::default() };
     let replies =

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn block_is_decompressed_once_until_newer_ones_evict_it() {
+    fn cached_block_is_not_decompressed_again_until_evicted() {
         let (cache, calls) = (Decompressed::default(), Cell::new(0));
         let calls_after = |block: u8| {
             let decompress = || {

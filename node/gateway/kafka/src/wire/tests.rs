@@ -113,7 +113,7 @@ proptest! {
 }
 
 #[test]
-fn decompression_bomb_is_rejected_and_exhausts_the_decompression_budget_of_its_request() {
+fn decompression_bomb_is_rejected_as_too_large() {
     let batch = batch_of(&[Vec::new()]);
     for (codec, bomb) in compressed(&vec![0; 100_000]) {
         let (bomb, mut budget) = (with_records(&batch, codec, &bomb), 99_999);
@@ -137,7 +137,7 @@ fn damaged_batch_is_refused() {
 }
 
 #[test]
-fn trailing_offset_gap_gets_a_control_record_and_a_huge_offset_gap_starts_a_new_batch() {
+fn record_batch_writer_preserves_offset_gaps() {
     let mut writer = Writer::default();
     [3, 5, 1 << 40].into_iter().for_each(|offset| writer.push(offset, 7, &[]));
     writer.skip_to(0, (1 << 40) + 10);
