@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn credentials_default_to_none_and_secrets_are_redacted() {
+    async fn debug_output_of_credentials_omits_the_password() {
         assert_eq!(told(&mut Credentials::default()), None);
         let mut credentials =
             Credentials::new(Some(Given::Password("Aladdin".into(), "open sesame".into()))).unwrap();

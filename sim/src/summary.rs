@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn verdicts_map_to_exit_codes_and_only_clean_is_zero() {
+    fn each_verdict_has_a_distinct_exit_code_and_only_a_clean_run_exits_zero() {
         use Verdict::{Clean, Crash, Liveness, Nondeterminism, Safety, Unjudged};
         for verdict in [Clean, Unjudged, Safety, Liveness, Crash, Nondeterminism] {
             assert_eq!(Verdict::from_exit_code(Some(verdict.exit_code().into())), verdict);

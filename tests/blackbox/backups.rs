@@ -47,7 +47,7 @@ fn numbers(cluster: &Cluster) -> [u64; 3] {
 }
 
 #[test]
-fn restoring_a_backup_taken_under_load_keeps_confirmed_writes_and_reuses_no_ids() {
+fn backup_taken_under_load_restores_a_consistent_state() {
     let mut cluster = Cluster::start(3, &[]);
     for name in ["left", "right", "fenced"] {
         cluster.quorate(&["queue", "create", name]).ok();
@@ -142,7 +142,7 @@ fn failed_backup_or_restore_never_looks_complete() {
 }
 
 #[test]
-fn restore_replays_a_log_up_to_an_index_or_time() {
+fn point_in_time_restore_replays_the_log_up_to_a_given_index_or_time() {
     let mut cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let (file, former) = (cluster.path("backup"), cluster.path("former"));

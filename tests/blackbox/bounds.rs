@@ -102,7 +102,7 @@ fn stalled_consumer_uses_bounded_client_and_server_memory() {
 
 /// A client that asks for everything and never reads its connection.
 #[test]
-fn unread_connection_uses_bounded_server_memory() {
+fn client_that_never_reads_its_connection_uses_bounded_server_memory() {
     let cluster = Cluster::start(1, &[]);
     let client = cluster.client(s(60));
     let runtime = runtime();

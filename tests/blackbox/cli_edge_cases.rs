@@ -78,7 +78,7 @@ fn receive_command_piped_to_a_slow_reader_prints_each_message_once() {
 
 /// Whoever only looks holds what it sees, and gives it back.
 #[tokio::test]
-async fn receive_with_no_ack_extends_its_leases_and_releases_them_on_exit() {
+async fn receive_command_with_no_ack_holds_its_leases_until_exit() {
     let cluster = TestCluster::start().await;
     let command = |args: &[&str]| Command::new(&cluster.endpoints().join(","), args);
     command(&["queue", "create", "q", "--lease", "6s", "--max-attempts", "1"]).run().ok();
@@ -166,7 +166,7 @@ fn long_names_are_rejected_immediately_and_truncated_in_the_error() {
 
 /// A time to live of zero is refused, or means never: nothing that was taken with it goes.
 #[tokio::test]
-async fn zero_ttl_is_either_rejected_or_means_no_expiry() {
+async fn zero_ttl_never_causes_data_to_expire() {
     let cluster = TestCluster::start().await;
     let quorate = |args: &[&str]| Command::new(&cluster.endpoints().join(","), args).run();
     quorate(&["queue", "create", "q", "--ttl", "1h"]).ok();
@@ -248,7 +248,7 @@ fn deleting_messages_prompts_only_on_a_terminal() {
 }
 
 #[test]
-fn cli_shows_max_attempts_and_routed_headers_but_hides_internal_schedule_keys() {
+fn cli_output_shows_user_data_and_hides_internal_keys_by_default() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q", "--route", "a.>", "--max-attempts", "17"]).ok();
     assert!(cluster.quorate(&["queue", "show", "q"]).ok().stdout.trim_end().ends_with(" 17"));

@@ -78,7 +78,7 @@ fn at_most_three_names_are_suggested() {
 }
 
 #[test]
-fn subcommands_options_and_values_are_suggested() {
+fn misspelt_subcommands_options_and_values_get_suggestions() {
     for (args, tip) in [
         (&["queu", "list"][..], "'queue'"),
         (&["queue", "creat", "q"], "'create'"),

@@ -41,7 +41,7 @@ fn colours_are_used_only_on_supporting_terminals() {
 
 /// A watch moves the cursor, which is for the same terminals as colours.
 #[test]
-fn watch_without_colours_appends_each_refresh() {
+fn watch_mode_prints_no_escape_codes_when_colours_are_disabled() {
     let cluster = Cluster::start(1, &[]);
     for env in [("NO_COLOR", "1"), ("TERM", "dumb")] {
         let args = ["cluster", "status", "--watch", "100ms"];

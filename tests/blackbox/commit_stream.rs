@@ -20,7 +20,7 @@ fn create(namespace: &str, key: &str) -> v1::TransactRequest {
 }
 
 #[test]
-fn each_transaction_gets_its_own_response_even_through_a_follower() {
+fn each_streamed_transaction_gets_its_own_result_through_a_follower() {
     let cluster = Cluster::start(3, &[]);
     let follower = format!("http://{}", cluster.nodes()[(cluster.leader() + 1) % 3].client_addr);
     runtime().block_on(async {

@@ -51,7 +51,7 @@ async fn start_back_then(node: &crate::harness::Node) -> Node {
 }
 
 #[test]
-fn conversion_preserves_message_state_and_the_original_files() {
+fn converting_legacy_data_preserves_message_states() {
     for how in ["stopped", "killed"] {
         let mut cluster = Cluster::prepare(1, &[]);
         let old = unpack(how, cluster.dir());

@@ -60,7 +60,7 @@ fn import_recreates_exported_definitions_and_is_idempotent() {
 }
 
 #[test]
-fn import_shows_its_changes_and_invalid_input_has_no_effect() {
+fn import_validates_the_whole_file_before_applying_changes() {
     let cluster = Cluster::start(1, &[]);
     run(&cluster, "queue create q --ttl 1h --max-length 5").ok();
     run(&cluster, "queue create unnamed").ok();

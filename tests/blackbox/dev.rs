@@ -11,7 +11,7 @@ fn curl(url: &str) -> String {
 }
 
 #[test]
-fn version_flag_and_metric_show_the_same_commit_and_formats() {
+fn version_flag_and_metrics_report_the_same_git_commit_and_format_versions() {
     let (commit, formats) = (env!("QUORATE_BUILD_COMMIT"), format!("1-{}", quorate_machine::FORMAT_VERSION));
     let version = Command::new("", &["--version"]).run().ok().stdout;
     assert_eq!(
@@ -82,7 +82,7 @@ fn dev_server_listening_on_all_addresses_exposes_client_ports_but_not_the_peer_p
 }
 
 #[test]
-fn dev_cluster_stops_without_warnings_but_warns_if_restarted_with_fewer_nodes() {
+fn dev_cluster_warns_if_restarted_with_fewer_nodes() {
     let scratch = tempfile::tempdir().unwrap();
     let flags = ["--data-dir", scratch.path().to_str().unwrap()];
     let first = Dev::start(3, &flags, scratch.path());
@@ -101,7 +101,7 @@ fn dev_cluster_stops_without_warnings_but_warns_if_restarted_with_fewer_nodes() 
 }
 
 #[test]
-fn secure_dev_server_prints_a_quoted_token_path_and_reports_a_missing_token_file() {
+fn secure_dev_server_tells_the_user_about_its_admin_token_file() {
     let scratch = tempfile::tempdir().unwrap();
     let dir = scratch.path().join("my data");
     let flags = ["--secure", "--data-dir", dir.to_str().unwrap()];

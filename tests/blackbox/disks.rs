@@ -59,7 +59,7 @@ fn fail(cluster: &Cluster, reason: &str) -> String {
 /// goes on, and then they are not refused any more.
 #[test]
 #[ignore = "full tier: needs root"]
-fn small_disk_keeps_its_reserve_and_reuses_freed_space() {
+fn nearly_full_disk_causes_publishes_to_be_rejected_until_space_is_freed() {
     let volume = SmallVolume::mount(96);
     let mut cluster = Cluster::prepare(1, &["--disk-reserve", "24MiB"]);
     cluster.node(0).data_dir = volume.path().join("n1");
@@ -97,7 +97,7 @@ fn small_disk_keeps_its_reserve_and_reuses_freed_space() {
 /// all goes on when there is room.
 #[test]
 #[ignore = "full tier: needs root"]
-fn node_waits_for_space_on_an_externally_filled_disk() {
+fn nodes_survive_their_disk_being_filled_by_another_process() {
     let volume = SmallVolume::mount(160);
     let mut cluster = Cluster::prepare(3, &["--disk-reserve", "8MiB"]);
     for index in 0..3 {
@@ -219,7 +219,7 @@ fn node_waiting_for_peers_can_be_stopped() {
 
 /// P14: creating is covered by the quota, so that what was created can be deleted again.
 #[test]
-fn state_database_filled_by_large_subscription_filters_can_be_freed_by_deleting_queues() {
+fn deleting_queues_frees_space_in_a_full_state_database() {
     let mut cluster = Cluster::start(1, &["--map-bytes-max", "16MiB", "--log-bytes-max", "1MiB"]);
     let client = cluster.client(s(20));
     let runtime = crate::harness::runtime();
@@ -260,7 +260,7 @@ fn state_database_filled_by_large_subscription_filters_can_be_freed_by_deleting_
 
 /// Nonsense is refused at the start, with the flag.
 #[test]
-fn invalid_size_error_names_the_flag() {
+fn error_for_an_out_of_range_storage_setting_names_the_flag() {
     let mut cluster = Cluster::prepare(1, &[]);
     let flags = cluster.nodes()[0].flags().to_owned();
     for (flag, value, told) in [

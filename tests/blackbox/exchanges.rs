@@ -13,7 +13,7 @@ use crate::harness::{Cluster, runtime, s, until};
 const WIDE: &str = r#"it's a/b,c:"é"\ $x"#;
 
 #[test]
-fn queue_name_with_special_characters_works_in_lease_ids_suggested_commands_and_metrics() {
+fn queue_name_with_special_characters_is_escaped_wherever_it_is_embedded() {
     let cluster = Cluster::start(1, &[]);
     // Its name is a part of the wide one.
     cluster.quorate(&["queue", "create", "it's a/b"]).ok();
@@ -57,7 +57,7 @@ fn the_command_line_sets_up_a_dead_letter_exchange() {
 }
 
 #[test]
-fn dead_letter_for_a_missing_exchange_is_reported_and_survives_a_crash() {
+fn dead_letter_is_kept_across_a_crash_until_its_exchange_is_created() {
     let mut cluster = Cluster::start(1, &[]);
     let run = |cluster: &Cluster, line: &str| cluster.quorate(&line.split(' ').collect::<Vec<_>>()).ok();
     for line in [

@@ -6,7 +6,7 @@ use crate::harness::{Cluster, Node, runtime, s};
 
 /// P8 for a publisher whose session was open before. The simulator's `failover` drill bounds the time.
 #[test]
-fn killed_leader_and_frozen_leader_are_each_replaced_without_failing_publishes() {
+fn publishes_succeed_when_the_leader_is_killed_or_frozen() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let client = cluster.client(s(30));
@@ -78,7 +78,7 @@ fn message_leases_survive_failover() {
 
 /// P1: an acknowledgement of a consumer is as durable as a receipt.
 #[test]
-fn settlements_survive_killing_all_nodes() {
+fn consumer_acks_survive_killing_all_nodes() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q", "--order", "total"]).ok();
     let text: String = (1..=2_000).map(|number| format!("message {number}\n")).collect();

@@ -82,7 +82,7 @@ fn generated_python_client_has_no_loss_or_duplicates_on_failover() {
 
 #[test]
 #[ignore = "full tier: downloads gRPC for Python"]
-fn generated_python_client_abandons_a_silent_leader() {
+fn generated_python_client_fails_over_from_a_frozen_leader() {
     run_while(|cluster, leader| cluster.node(leader).freeze());
 }
 

@@ -96,7 +96,7 @@ fn rust_snippets_in_the_docs_match_the_examples() {
 
 /// A block of another kind would be looked at by nobody.
 #[test]
-fn every_code_block_in_the_docs_has_a_checked_language() {
+fn every_code_block_in_the_docs_is_tagged_with_a_known_language() {
     let kinds = ["rust", "sh", "text", "toml"];
     for name in OTHERS.into_iter().chain([PAGE]) {
         let strange: Vec<usize> = fenced(&read(name))
@@ -109,7 +109,7 @@ fn every_code_block_in_the_docs_has_a_checked_language() {
 }
 
 #[test]
-fn guide_manifest_matches_the_example_dependencies() {
+fn cargo_toml_in_the_guide_matches_the_workspace_dependency_versions() {
     let text = fs::read_to_string(root().join("Cargo.toml")).expect("the root's Cargo.toml");
     let ours: toml::Table = text.parse().expect("a manifest");
     let ours = &ours["workspace"]["dependencies"];

@@ -22,7 +22,7 @@ async fn settle_for_ever(client: Client, settled: Arc<AtomicU64>) {
 }
 
 #[test]
-fn in_flight_settlements_complete_during_leadership_transfer() {
+fn consumers_keep_settling_messages_across_node_restarts_and_leadership_transfers() {
     let mut cluster = Cluster::start(3, &["--election-timeout", "3s"]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let (runtime, settled, mut consumers) = (runtime(), Arc::new(AtomicU64::new(0)), JoinSet::new());

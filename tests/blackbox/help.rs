@@ -34,7 +34,7 @@ const ASKS_ALL: [&str; 5] = [
 ];
 
 #[test]
-fn every_help_page_has_examples_and_lists_its_own_options_first() {
+fn every_help_page_has_examples_and_lists_command_options_before_global_options() {
     for page in pages() {
         let (name, examples) = (page.name(), page.examples());
         assert!((2..=4).contains(&examples.len()), "{name}: 2 to 4 examples, and not {examples:?}");

@@ -39,7 +39,7 @@ pub async fn half_send(mut channel: Channel, length: usize) -> String {
 }
 
 #[test]
-fn partial_requests_use_bounded_memory_and_do_not_block_others() {
+fn half_sent_requests_use_bounded_memory_and_do_not_block_other_clients() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let node = cluster.nodes()[0].pid();

@@ -88,7 +88,7 @@ fn signing_keys_are_fetched_and_refreshed_from_the_issuer() {
 }
 
 #[test]
-fn jwt_authenticates_the_user_that_it_names() {
+fn jwt_authenticates_the_user_named_in_its_subject_claim() {
     let (pair, keys) = keys("a");
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("keys.json");

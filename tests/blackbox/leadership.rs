@@ -37,7 +37,7 @@ fn leadership_transfers_to_the_requested_node() {
 /// A node that is drained lets others lead and says that it is not ready. Where all are, one leads all the
 /// same.
 #[test]
-fn a_drained_node_does_not_lead_as_long_as_another_can() {
+fn drained_node_leads_only_if_no_other_node_can() {
     let mut cluster = Cluster::start(3, &[]);
     let drained = cluster.leader();
     let name = cluster.nodes()[drained].name.clone();
@@ -127,7 +127,7 @@ fn rolling_restart_causes_no_client_errors() {
 /// All pods of a set have the same settings: whoever is not among the first members joins them. Before their
 /// pods go, the highest ones leave.
 #[test]
-fn pods_with_identical_settings_form_a_cluster_and_shrinking_removes_the_highest_ordinals() {
+fn cluster_formed_from_identical_pods_shrinks_by_removing_the_highest_ordinals() {
     let mut cluster = Cluster::prepare(0, &[]);
     let pods: Vec<usize> = (0..5).map(|pod| cluster.add(&format!("set-{pod}"))).collect();
     let first: Vec<String> =

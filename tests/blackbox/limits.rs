@@ -130,7 +130,7 @@ struct Empty {
 
 /// 17 MiB of empty settles would be half a GiB, on each node.
 #[test]
-fn request_with_too_many_empty_fields_is_rejected_before_decoding() {
+fn request_with_millions_of_empty_repeated_fields_is_rejected_before_decoding() {
     let cluster = Cluster::start(3, &[]);
     let leader = cluster.leader();
     let address = cluster.nodes()[leader].client_addr.clone();

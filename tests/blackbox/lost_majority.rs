@@ -55,7 +55,7 @@ fn surviving_node_recovers_the_cluster_and_accepts_new_members() {
 
 /// P14: whoever published what is lost is not left in the belief that it is there.
 #[test]
-fn producer_is_notified_when_confirmed_messages_are_lost() {
+fn producer_gets_an_error_when_forced_recovery_loses_its_confirmed_messages() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let client = cluster.client(s(30));

@@ -48,7 +48,7 @@ fn wear(cluster: &Cluster) {
 }
 
 #[test]
-fn compaction_releases_free_pages_while_the_cluster_works() {
+fn compaction_frees_disk_space_while_the_cluster_serves_traffic() {
     let mut cluster = Cluster::start(3, &[]);
     wear(&cluster);
     wait_for_all(&cluster, "state_free_bytes", |bytes| bytes > 11_000_000);
@@ -103,7 +103,7 @@ fn scrub_finds_a_bit_flip_and_the_node_resyncs_from_peers() {
 }
 
 #[test]
-fn scrub_abandoned_by_its_client_stops_blocking_compaction() {
+fn scrub_stops_blocking_compaction_once_its_client_gives_up() {
     let cluster = Cluster::start(1, &[]);
     ballast(&cluster, 5);
     let (members, runtime) = (cluster.client(s(30)).cluster(), runtime());

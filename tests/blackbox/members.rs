@@ -18,7 +18,7 @@ fn until_members(cluster: &Cluster, expected: &[(&str, u64)]) {
 
 /// P8 and rule 6: ids are given out once; a node that was removed is told, and nothing is lost on the way.
 #[test]
-fn node_joins_and_removed_leader_rejoins_with_a_new_id() {
+fn removed_leader_rejoins_with_a_new_node_id_after_its_data_is_wiped() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.quorate(&["publish", "q", "one"]).ok();
@@ -95,7 +95,7 @@ fn duplicate_node_name_is_rejected() {
 /// A pod that is to go starts its container again, and that must not come back. A pod that was created
 /// afterwards is wanted, whatever its volume has.
 #[test]
-fn removed_member_rejoins_only_from_a_new_pod() {
+fn removed_member_can_rejoin_only_after_its_pod_is_recreated() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let fourth = cluster.add("n4");

@@ -29,7 +29,7 @@ fn receive(cluster: &Cluster, queue: &str) -> String {
 
 /// What failed is elsewhere, with its history, and what it held up goes on in its order.
 #[test]
-fn moved_message_records_its_origin_and_unblocks_its_queue() {
+fn moving_a_parked_message_records_its_origin_and_unblocks_the_source_queue() {
     let cluster = Cluster::start(1, &[]);
     failed(&cluster);
     let list = cluster.quorate(&["parked", "list", "orders"]).ok().stdout;

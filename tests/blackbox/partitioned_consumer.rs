@@ -70,7 +70,7 @@ async fn take(consumer: &mut Consumer, end: Instant, each: Duration) -> BTreeMap
 /// What was leased to a consumer that nothing reaches any more goes to another when the leases are over. The
 /// first one has most of it in its buffer, and hands out none of that from then on.
 #[test]
-fn consumer_cut_off_from_the_network_does_not_deliver_reassigned_messages() {
+fn disconnected_consumer_stops_yielding_buffered_messages_once_their_leases_expire() {
     let cluster = Cluster::start(1, &[]);
     let client = cluster.client(s(10));
     runtime().block_on(async {

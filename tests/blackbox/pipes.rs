@@ -177,7 +177,7 @@ fn request_command_receives_its_reply() {
 }
 
 #[test]
-fn snoozed_message_returns_without_counting_an_attempt() {
+fn snoozed_message_is_redelivered_without_incrementing_its_attempt_count() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q", "--max-attempts", "1"]).ok();
     cluster.quorate(&["publish", "q", "early"]).ok();

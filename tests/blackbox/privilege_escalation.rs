@@ -57,7 +57,7 @@ fn revoking_a_permission_stops_that_users_forwarding_rules_and_schedules() {
 }
 
 #[test]
-fn schedule_does_not_reveal_its_message_or_queue_to_unauthorized_users() {
+fn unauthorized_users_cannot_see_a_schedules_message_body_or_target_queue() {
     let users = Users::start();
     users.admin(&[
         "schedule create s secret CONFIDENTIAL --cron @daily",

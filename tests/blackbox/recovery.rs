@@ -83,7 +83,7 @@ fn a_node_whose_directory_was_emptied_comes_back_as_a_new_member() {
 
 /// The same with a directory that kept its identity and lost its log: amnesia, found without asking anybody.
 #[test]
-fn node_that_lost_its_log_reports_it_and_does_not_rejoin() {
+fn node_that_lost_its_raft_log_refuses_to_start_under_its_old_id() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let lost = cluster.follower();

@@ -278,7 +278,7 @@ fn unleased_message_cannot_be_settled() {
 }
 
 #[test]
-fn used_lease_token_is_rejected_as_stale() {
+fn lease_token_is_rejected_as_stale_after_the_message_is_acked() {
     let cluster = with_one_message();
     runtime().block_on(async {
         let mut raw = Raw::attach(&cluster, "q", 1).await;
@@ -320,7 +320,7 @@ fn invalid_client_configuration_is_rejected() {
 }
 
 #[test]
-fn queue_copy_onto_itself_or_at_rate_zero_is_rejected_by_the_client() {
+fn client_rejects_a_queue_copy_with_identical_source_and_target_or_a_zero_rate() {
     let client = quorate_client::Client::builder().build().expect("it connects later");
     for mut copying in [client.copy("a", "a"), client.copy("a", "b").rate(0)] {
         let refused = runtime().block_on(copying.run()).err();
@@ -330,7 +330,7 @@ fn queue_copy_onto_itself_or_at_rate_zero_is_rejected_by_the_client() {
 
 /// What cannot be read is the caller's doing: if it were INTERNAL, it would be sent again for ever.
 #[test]
-fn undecodable_request_is_invalid_for_every_rpc() {
+fn every_rpc_rejects_an_undecodable_request_with_invalid_argument() {
     let cluster = Cluster::start(1, &[]);
     let endpoint = cluster.endpoints();
     runtime().block_on(async {

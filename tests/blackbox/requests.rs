@@ -13,7 +13,7 @@ async fn create(client: &Client, queue: &str, lease: Duration) {
 
 /// Two workers had the message: only the one whose lease is current answers, and the other is told.
 #[test]
-fn reply_is_accepted_only_once() {
+fn redelivered_request_accepts_a_reply_only_from_the_current_lease_holder() {
     let cluster = Cluster::start(3, &[]);
     let client = cluster.client(s(30));
     runtime().block_on(async {

@@ -287,7 +287,7 @@ fn of_users() -> Vec<Call> {
 }
 
 #[test]
-fn grants_of_a_namespace_apply_in_each_of_its_partitions() {
+fn permissions_granted_in_a_namespace_apply_to_all_its_partitions() {
     let cluster = Cluster::start(1, &[]);
     let user =
         |grant| NewUser { password: Some("correct horse".into()), grants: vec![grant], ..NewUser::default() };

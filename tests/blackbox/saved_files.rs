@@ -14,7 +14,7 @@ fn utf16(text: &str) -> Vec<u8> {
 }
 
 #[test]
-fn windows_message_and_definition_files_read_like_unix_ones() {
+fn publish_and_import_accept_files_with_a_byte_order_mark_and_crlf() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let publish = |flags: &[&str], bytes: &[u8]| {
@@ -35,7 +35,7 @@ fn windows_message_and_definition_files_read_like_unix_ones() {
 }
 
 #[test]
-fn a_password_file_from_windows_works_and_an_empty_one_is_refused() {
+fn password_file_may_have_windows_line_endings_but_must_not_be_empty() {
     let cluster = Cluster::start(1, &[]);
     let secret = |name: &str, text: &str| {
         let path = cluster.file(name, text);

@@ -144,7 +144,7 @@ async fn consume(service: &Service, context: &Context) {
 }
 
 #[test]
-fn service_layer_works_without_a_network_protocol() {
+fn service_layer_can_be_called_in_process_without_grpc_or_http() {
     let dir = tempfile::TempDir::new().expect("a directory");
     let all = async {
         let node = start(dir.path()).await;
@@ -178,7 +178,7 @@ fn service_layer_works_without_a_network_protocol() {
 
 /// A consumer calculates the end of its leases from this time.
 #[test]
-fn consumer_attached_before_the_election_gets_the_leaders_time() {
+fn consumer_attaching_right_after_a_node_restart_gets_an_up_to_date_timestamp() {
     let dir = tempfile::TempDir::new().expect("a directory");
     let context = |node: &Node| node.service().admit_node(String::new()).expect("it is a member");
     let all = async {
@@ -221,7 +221,7 @@ impl Clock for Stepped {
 
 /// The first leader after an outage steps in the same way, but stamps its step too soon for a test.
 #[test]
-fn read_after_a_clock_jump_reflects_the_new_time() {
+fn key_expiry_and_message_age_reflect_a_forward_clock_jump_immediately() {
     let dir = tempfile::TempDir::new().expect("a directory");
     let all = async {
         let clock = Arc::new(Stepped::default());

@@ -77,7 +77,7 @@ pub fn peek_all(cluster: &Cluster, queue: &str) -> Vec<(u64, String)> {
 
 /// P5: a session that is opened again by its name tells how far it got, and fences its former holder.
 #[test]
-fn reopened_session_resumes_and_fences_the_previous_producer() {
+fn reopening_a_producer_session_resumes_its_sequence_and_fences_the_old_producer() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let client = cluster.client(s(10));
@@ -105,7 +105,7 @@ fn reopened_session_resumes_and_fences_the_previous_producer() {
 
 /// P4: a lease that has run out cannot be settled, and the next holder's token is the greater one.
 #[test]
-fn expired_lease_cannot_be_acked_and_its_redelivery_has_a_higher_fencing_token() {
+fn ack_with_an_expired_lease_is_rejected_after_the_message_is_redelivered() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q", "--lease", "2s"]).ok();
     cluster.quorate(&["publish", "q", "work"]).ok();
@@ -133,7 +133,7 @@ fn expired_lease_cannot_be_acked_and_its_redelivery_has_a_higher_fencing_token()
 
 /// Messages are long or short: a consumer that counts them only could not say what it needs of memory.
 #[test]
-fn consumer_exceeds_its_byte_limit_by_at_most_one_message() {
+fn consumer_prefetch_exceeds_the_byte_limit_by_at_most_one_message() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let client = cluster.client(s(10));

@@ -57,7 +57,7 @@ fn verbs() -> Vec<Pinned> {
 }
 
 #[test]
-fn released_json_keys_still_exist() {
+fn json_output_keeps_every_key_from_earlier_releases() {
     let lines = verbs().into_iter().flat_map(|(verb, shape, _)| Shape::read(&shape).lines(verb));
     released::assert_kept("json", lines);
 }

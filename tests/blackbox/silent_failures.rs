@@ -86,7 +86,7 @@ fn import_accepts_export_output() {
 }
 
 #[test]
-fn errors_name_their_cause_and_printed_settings_have_no_password() {
+fn bad_input_files_are_diagnosed_and_print_config_masks_passwords() {
     let mut cluster = Cluster::prepare(1, &["--first-token-file", "misspelt.token"]);
     let packed = cluster.file("backup.gz", b"\x1f\x8b\x08\x00");
     cluster.quorate(&["backup", "verify", &packed]).fails(1, &["compressed with gzip"]);

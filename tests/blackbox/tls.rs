@@ -93,7 +93,7 @@ fn flags(dir: &Path, name: &str) -> Vec<String> {
 /// Probes and Prometheus have no certificate. Where clients need one and there are no users yet, they see how
 /// a node is, and no queue.
 #[test]
-fn client_without_a_certificate_cannot_see_queues() {
+fn metrics_hide_queue_names_from_clients_without_a_certificate() {
     assert_eq!(Command::of("sh", "", &["-c", "command -v curl"]).run().code, 0, "this test needs curl");
     let secured = Secured::start();
     secured.quorate(&["queue", "create", "secret"]).ok();
@@ -107,7 +107,7 @@ fn client_without_a_certificate_cannot_see_queues() {
 }
 
 #[test]
-fn connections_require_a_certificate_from_the_cluster() {
+fn clients_and_peers_need_a_certificate_signed_by_the_cluster_ca() {
     let secured = Secured::start();
     secured.quorate(&["queue", "create", "q"]).ok();
     secured.quorate(&["publish", "q", "hello"]).ok();
@@ -149,7 +149,7 @@ fn connections_require_a_certificate_from_the_cluster() {
 }
 
 #[test]
-fn certificate_authenticates_the_user_that_it_names() {
+fn client_certificate_authenticates_the_user_named_in_the_certificate() {
     let secured = Secured::start();
     tls(&secured.dir, &["issue", "other", "--client"]);
     let token = secured.dir.join("ada.token");
@@ -167,7 +167,7 @@ fn certificate_authenticates_the_user_that_it_names() {
 }
 
 #[test]
-fn a_certificate_keeps_its_user_when_a_follower_forwards() {
+fn request_forwarded_by_a_follower_runs_as_the_client_certificates_user() {
     // Nothing listens at the advertised address, so a redirect leads nowhere.
     let secured = Secured::start_with(&["--advertise-client-addr", &format!("127.0.0.1:{}", ports::free())]);
     tls(&secured.dir, &["issue", "other", "--client"]);
@@ -205,7 +205,7 @@ fn http_api_authenticates_by_client_certificate_through_a_follower() {
 }
 
 #[test]
-fn silent_connections_do_not_block_others_and_are_evicted_under_pressure() {
+fn stalled_tls_handshakes_are_evicted_instead_of_blocking_new_clients() {
     let secured = Secured::start();
     let addr = secured.cluster.nodes()[0].client_addr.clone();
     let silent: Vec<TcpStream> = (0..300).map(|_| TcpStream::connect(&addr).expect("a connection")).collect();
@@ -271,7 +271,7 @@ fn certificate_rotation_fails_no_requests() {
 }
 
 #[test]
-fn insecure_public_listener_requires_opt_in() {
+fn listening_on_a_public_address_without_tls_requires_the_insecure_flag() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut node = Node::new("n1", dir.path());
     node.client_addr = node.client_addr.replace("127.0.0.1", "0.0.0.0");

@@ -112,7 +112,7 @@ fn released(commit: &str) -> String {
 
 #[test]
 #[ignore = "full tier: builds a release"]
-fn cluster_on_the_first_segmented_log_release_can_be_upgraded_under_load() {
+fn cluster_upgrades_under_load_from_the_first_release_with_a_segmented_log() {
     let (old, mut cluster) = (released("8c615c6"), Cluster::prepare(3, &[]));
     (0..3).for_each(|node| cluster.node(node).set_program(&[&old]));
     cluster.start_all();

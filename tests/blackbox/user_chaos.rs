@@ -35,7 +35,7 @@ fn directory() -> TempDir {
 }
 
 #[test]
-fn double_charge_bug_is_minimised_to_one_fault_and_the_run_exits_with_the_check_status() {
+fn chaos_run_minimises_a_double_charge_bug_to_a_single_injected_fault() {
     let (dir, once) = (directory(), r#"[ "$(charged | wc -l)" = 4 ] || exit 42"#);
     let run = with_orders(&dir, &["--only", "kill-before-ack"], once).run();
     assert_eq!(run.code, 42, "{}", run.stderr);
@@ -76,7 +76,7 @@ fn idempotent_worker_passes_under_every_kind_of_injected_fault() {
 }
 
 #[test]
-fn kill_fault_also_reaches_a_worker_in_another_process_group() {
+fn injected_kill_fault_terminates_a_worker_in_another_process_group() {
     let dir = directory();
     let worker = "setsid -w sh -c 'echo $$ >> pids; exec $Q receive orders'; exit";
     let verdict = r#"until [ "$(wc -l < pids)" = 2 ]; do sleep 0.1; done

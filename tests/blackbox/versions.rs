@@ -105,7 +105,7 @@ fn batch(format_version: u32, verbs: Vec<Op>) -> Vec<u8> {
 
 /// P10: an entry of a later version is not even stored, and the node says what it takes to read it.
 #[test]
-fn node_exits_before_storing_an_unreadable_entry() {
+fn follower_exits_instead_of_storing_a_log_entry_in_an_unknown_format() {
     let mut cluster = Cluster::start(3, &[]);
     let (mut stand_in, follower) = StandIn::of(&mut cluster);
     let leader = stand_in.leader.name.clone();
@@ -156,7 +156,7 @@ fn node_exits_on_an_unknown_operation_instead_of_skipping_it() {
 
 /// P10: also where nothing is written, and so no 64th entry comes.
 #[test]
-fn diverged_node_exits_even_when_the_log_is_idle() {
+fn node_with_a_diverged_state_digest_exits_even_without_new_log_entries() {
     let mut cluster = Cluster::start(3, &[]);
     let (mut stand_in, follower) = StandIn::of(&mut cluster);
     stand_in.send(1, batch(1, vec![Op::Tick(Tick {})])).expect("it is taken");
@@ -201,7 +201,7 @@ fn node_exits_on_an_unsupported_format_version() {
 
 /// `quorate cluster version`, and who is not taken in.
 #[test]
-fn member_versions_are_shown_and_an_incompatible_node_cannot_join() {
+fn cluster_lists_members_format_versions_and_rejects_an_incompatible_joining_node() {
     let cluster = Cluster::start(3, &[]);
     let shown = cluster.quorate(&["cluster", "version", "-o", "json"]).ok().lines();
     let names: Vec<_> = shown.iter().map(|line| line["name"].as_str().unwrap_or_default()).collect();

@@ -18,7 +18,7 @@ fn wait_lines(running: &Running, part: &str, count: usize) -> String {
 }
 
 #[test]
-fn read_commands_support_watch() {
+fn only_the_expected_read_only_commands_have_a_watch_flag() {
     let mut verbs: Vec<String> = pages_with("watch").iter().map(|page| page.name()).collect();
     verbs.sort();
     let mut expected = [

@@ -185,7 +185,7 @@ fn worker_retries_failed_messages_but_parks_undecodable_ones() {
 /// P6: what a handler returns as a transaction happens with its acknowledgement, or not at all; one that is
 /// refused is tried again.
 #[test]
-fn the_transaction_of_a_handler_is_committed_with_the_acknowledgement() {
+fn transaction_returned_by_a_handler_commits_atomically_with_the_ack() {
     const ORDERS: u64 = 40;
     let cluster = Cluster::start(3, &[]);
     let client = cluster.client(s(30));
@@ -280,7 +280,7 @@ fn handlers_for_the_same_key_run_sequentially() {
 
 /// Two hundred orders change one key, many at once: whoever loses a race runs again, and has not failed.
 #[test]
-fn transaction_conflict_does_not_count_as_a_failure() {
+fn transaction_conflict_does_not_count_as_a_failed_attempt_by_default() {
     let cluster = Cluster::start(1, &[]);
     let client = cluster.client(s(10));
     runtime().block_on(async {
@@ -302,7 +302,7 @@ fn transaction_conflict_does_not_count_as_a_failure() {
 
 /// With [`OnConflict::Retry`] it is one, and the reason names the key.
 #[test]
-fn transaction_conflict_can_count_as_a_failure_and_names_its_key() {
+fn transaction_conflict_counts_as_a_failed_attempt_when_on_conflict_is_retry() {
     let cluster = Cluster::start(1, &[]);
     let client = cluster.client(s(10));
     runtime().block_on(async {
@@ -320,7 +320,7 @@ fn transaction_conflict_can_count_as_a_failure_and_names_its_key() {
 
 /// A message that comes too early is put off without a failure; a handler that hangs has failed.
 #[test]
-fn timeout_counts_an_attempt_but_snooze_does_not() {
+fn handler_timeout_counts_as_a_failed_attempt_but_snoozing_does_not() {
     let cluster = Cluster::start(1, &[]);
     let client = cluster.client(s(10));
     runtime().block_on(async {

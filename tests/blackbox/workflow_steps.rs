@@ -63,7 +63,7 @@ fn permanent_transaction_conflict_fails_the_message_but_transient_ones_are_retri
 }
 
 #[test]
-fn backpressure_repeats_the_commit_but_not_the_handler() {
+fn worker_retries_a_commit_to_a_full_queue_without_rerunning_the_handler() {
     with_queues(async |_, client| {
         publish(&client, 0..5).await;
         let (runs, next) = (Arc::new(AtomicU32::new(0)), client.queue::<u32>("next"));
@@ -128,7 +128,7 @@ fn consume_permission_is_enough_to_report_job_progress_and_results() {
 }
 
 #[test]
-fn dropping_an_uncommitted_transaction_fails_the_message_unless_explicitly_abandoned() {
+fn handler_that_drops_its_transaction_without_commit_or_abandon_fails_the_message() {
     with_queues(async |_, client| {
         publish(&client, 0..2).await;
         let worker = client.queue::<u32>("jobs").worker().start(async |job: Job<u32>| {
@@ -144,7 +144,7 @@ fn dropping_an_uncommitted_transaction_fails_the_message_unless_explicitly_aband
 }
 
 #[test]
-fn caller_gets_the_result_or_the_stack_trace_and_can_cancel_a_running_handler() {
+fn publisher_can_read_a_jobs_outcome_or_cancel_the_running_job() {
     with_queues(async |cluster, client| {
         publish(&client, 0..3).await;
         let jobs = client.queue::<u32>("jobs");
@@ -171,7 +171,7 @@ fn caller_gets_the_result_or_the_stack_trace_and_can_cancel_a_running_handler() 
 }
 
 #[test]
-fn fan_in_publishes_once_despite_concurrent_and_duplicate_child_completions() {
+fn fan_in_publishes_one_message_even_if_subtasks_complete_concurrently_or_twice() {
     with_queues(async |_, client| {
         publish(&client, 0..60).await;
         let next = client.queue::<u32>("next");
@@ -191,7 +191,7 @@ fn fan_in_publishes_once_despite_concurrent_and_duplicate_child_completions() {
 }
 
 #[test]
-fn waiting_for_an_event_delivers_exactly_one_message_on_signal_or_timeout() {
+fn wait_for_event_delivers_exactly_one_message_whether_signalled_or_timed_out() {
     with_queues(async |_, client| {
         let jobs = client.queue::<u32>("jobs");
         let wait =

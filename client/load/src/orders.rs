@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn orders_are_distinct_json_of_the_exact_size_and_carry_their_payload() {
+    fn generated_orders_are_unique_json_documents_of_the_requested_size() {
         for size in [ORDER_BYTES_MIN + 30, 1024] {
             let (orders, mut ids) = (Orders::new(size), BTreeSet::new());
             for seq in 0..200 {
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn order_is_valid_json_at_every_small_size() {
+    fn generated_order_is_valid_json_at_every_small_size() {
         for length in ORDER_BYTES_MIN - HEAD_BYTES..600 {
             let text = format!(r#"{{"origin":"{}"#, tail(length, &mut Noise::default()));
             assert_eq!(text.len(), OPENING.len() + length);

@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn order_is_checked_for_each_key_of_each_producer() {
+    fn message_ordering_is_checked_per_producer_and_key() {
         let tracker = Tracker::new(2);
         for (producer, key, seq) in [(0, 7, 5), (0, 8, 1), (1, 7, 0), (0, 7, 6)] {
             tracker.received_with_key(producer, key, seq);

@@ -102,7 +102,7 @@ mod tests {
     /// Whatever the delays and the speed of the server's clock, the reckoning is on the early side, and not
     /// by much.
     #[tokio::test(start_paused = true)]
-    async fn deadline_estimates_bracket_the_server_deadline() {
+    async fn early_and_late_lease_deadline_estimates_enclose_the_server_deadline() {
         for (there_ms, back_ms, idle_ms) in [(0, 0, 0), (1, 2, 30_000), (900, 5, 0), (5, 20_000, 7000)] {
             for permille in [900, 1000, 1100] {
                 let asked = Instant::now();
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn clock_sample_with_a_shorter_round_trip_or_a_later_time_is_preferred() {
+    async fn faster_or_much_newer_server_clock_sample_is_preferred() {
         let begun = Instant::now();
         tokio::time::advance(100 * SECOND).await;
         let quick = LeaseClock::new(begun + 10 * SECOND, 10_000);

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn committed_leases_are_tracked_only_while_a_reconnect_could_redeliver_them() {
+    fn lease_acked_in_a_transaction_is_remembered_only_while_it_could_be_redelivered() {
         let mut resent = Resent::default();
         resent.received(1);
         resent.stream_lost();

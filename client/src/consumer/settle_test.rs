@@ -70,7 +70,7 @@ fn interleaved_acks_and_retries_are_sent_in_call_order() {
 }
 
 #[test]
-fn rejections_fail_only_the_affected_messages() {
+fn rejected_ack_does_not_fail_other_acks_in_the_same_request() {
     let shared = Shared::default();
     // The second message was leased again before its first lease was settled.
     let (mut settles, mut answers) = pushed(&[(1, 11, Ack), (2, 12, Ack), (2, 22, Ack)]);
@@ -83,7 +83,7 @@ fn rejections_fail_only_the_affected_messages() {
 }
 
 #[test]
-fn resent_ack_rejected_as_stale_has_an_unknown_outcome_unless_the_message_was_redelivered() {
+fn stale_lease_error_on_a_resent_ack_is_definite_only_if_the_message_was_redelivered() {
     let shared = Shared::default();
     shared.synced(Instant::now(), 0);
     let delivery =
@@ -125,7 +125,7 @@ fn pending_settlements_time_out() {
 
 /// What was dropped is given back without a word, and on another stream not at all: there it comes again.
 #[test]
-fn release_of_a_dropped_delivery_is_not_resent_and_reports_no_failure() {
+fn releasing_a_dropped_delivery_is_best_effort() {
     let shared = Shared::default();
     let mut settles = Settles::default();
     settles.push(Item::give_back((1, 11), Duration::from_secs(9)));
@@ -141,7 +141,7 @@ fn release_of_a_dropped_delivery_is_not_resent_and_reports_no_failure() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn server_time_is_requested_only_if_no_response_will_carry_it() {
+async fn consumer_requests_the_server_time_only_if_no_other_request_will_return_it() {
     let shared = Shared::default();
     let (mut settles, _answers) = pushed(&[(1, 11, Ack)]);
     settles.ask_for_time();

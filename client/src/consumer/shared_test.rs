@@ -119,7 +119,7 @@ fn key_ordered_queue_withholds_only_messages_with_the_same_key() {
 }
 
 #[test]
-fn auto_acked_messages_survive_reconnect_in_a_bounded_buffer() {
+fn buffered_auto_acked_messages_survive_a_reconnect() {
     let shared = shared();
     let attached = v1::Attached { resumed: true, auto_ack: true, ..Default::default() };
     attach(&shared, &attached);
@@ -172,7 +172,7 @@ fn of_key(position: u64, key: &str) -> v1::Delivery {
 }
 
 #[tokio::test(start_paused = true)]
-async fn expired_leases_are_counted_and_released_instead_of_delivered() {
+async fn buffered_message_with_an_expired_lease_is_released_instead_of_delivered() {
     let shared = shared();
     push(&shared, vec![delivery(1, 10), delivery(2, 11)]);
     tokio::time::advance(KNOWN - SECOND).await;
@@ -219,7 +219,7 @@ async fn expired_lease_on_a_totally_ordered_queue_drops_later_buffered_messages(
 /// The server's answer to what is given back overtakes its news: that something was leased, and that it was
 /// taken back.
 #[tokio::test(start_paused = true)]
-async fn rejected_release_pauses_a_totally_ordered_queue_until_the_lease_is_revoked() {
+async fn totally_ordered_delivery_waits_for_lease_revocation_after_a_rejected_release() {
     let late = || vec![v1::Delivery { lease_left_ms: 3 * LEASE_MS, ..delivery(6, 15) }];
     let gone = |first_position, count, first_token| v1::Revoked { first_position, count, first_token };
     for news_first in [false, true] {
@@ -297,7 +297,7 @@ async fn lease_that_expires_during_processing_blocks_later_messages() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn confirmed_lease_extension_counts_from_the_request_time() {
+async fn extended_lease_is_timed_from_when_the_extension_was_requested() {
     let shared = shared();
     let lease = std::time::Duration::from_millis(LEASE_MS);
     push(&shared, vec![delivery(1, 10), delivery(2, 11)]);

@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn deliveries_beyond_the_prefetch_limit_are_released_and_partitions_then_take_turns() {
+    async fn partitions_take_turns_receiving_credit_once_the_prefetch_limit_is_exceeded() {
         let (mut turns, start) = (turns(1, 3), Instant::now());
         let (full, idle) = (loads([(1, 0), (0, 1), (0, 1)]), loads([(0, 0); 3]));
         assert!(turns.step(&full, 1, start).is_empty());

@@ -49,7 +49,7 @@ fn invalid() -> Error {
 }
 
 #[test]
-fn batches_respect_limits_and_a_large_message_is_sent_alone() {
+fn batches_are_split_at_the_message_count_and_byte_limits() {
     let (mut ledger, _answers) = filled(2, &["a", "b", "c"]);
     assert_eq!(sent(&mut ledger), [(11, vec!["a".into(), "b".into()]), (13, vec!["c".into()])]);
 
@@ -115,7 +115,7 @@ fn batches_after_a_rejected_batch_get_new_sequence_numbers() {
 }
 
 #[test]
-fn failure_distinguishes_sent_from_unsent_messages() {
+fn producer_failure_reports_an_unknown_outcome_only_for_messages_already_sent() {
     let (mut ledger, mut answers) = filled(1, &["a", "b"]);
     ledger.next("q");
     ledger.fail(&Error::Closed("producer"));
@@ -125,7 +125,7 @@ fn failure_distinguishes_sent_from_unsent_messages() {
 }
 
 #[test]
-fn producer_failing_after_reconnect_reports_unknown_outcomes_only_for_stored_messages() {
+fn producer_failure_after_reconnect_reports_unknown_outcomes_only_for_stored_messages() {
     let (mut ledger, mut answers) = filled(1, &["a", "b", "c"]);
     sent(&mut ledger);
     ledger.rewind(11);
@@ -141,7 +141,7 @@ fn producer_failing_after_reconnect_reports_unknown_outcomes_only_for_stored_mes
 }
 
 #[test]
-fn batch_lingers_until_full_or_awaited() {
+fn partial_batch_lingers_until_it_is_full_or_a_caller_awaits_confirmation() {
     let linger = Duration::from_millis(50);
     let lingering = |messages, window| {
         let cutting = Cutting { linger, window: (window, usize::MAX), ..cutting(messages, 1 << 20) };

@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn explicit_zero_is_distinct_from_the_default() {
+    fn zero_lease_duration_or_zero_max_attempts_is_rejected() {
         for settings in [
             SubscriptionSettings { lease: Some(Duration::ZERO), ..Default::default() },
             SubscriptionSettings { max_attempts: Some(0), ..Default::default() },

@@ -49,7 +49,7 @@ mod tests {
 
     /// However fast or slow they are asked for.
     #[tokio::test(start_paused = true)]
-    async fn handler_starts_respect_the_rate_limit() {
+    async fn handlers_are_started_no_faster_than_the_rate_limit() {
         for rate in [1, 7, 1000, 50_000] {
             let (mut pace, begun) = (RateLimiter::new(Some(rate)).unwrap(), Instant::now());
             tokio::time::sleep(5 * SECOND).await;

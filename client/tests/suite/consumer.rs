@@ -61,7 +61,7 @@ async fn stale_lease_fails_only_its_own_ack() {
 }
 
 #[tokio::test]
-async fn reconnected_consumer_resends_pending_acks_without_redelivering_held_messages() {
+async fn reconnected_consumer_resends_pending_acks() {
     let fake = leased(4).await;
     let mut consumer = attached(&fake).await;
     let mut taken = take(&mut consumer, 3).await.into_iter();
@@ -96,17 +96,17 @@ async fn next_after_a_commit(late_leases: bool) -> u64 {
 }
 
 #[tokio::test]
-async fn committing_a_message_in_a_transaction_drops_its_buffered_redelivery() {
+async fn acking_a_message_in_a_transaction_drops_its_buffered_redelivery() {
     assert_eq!(next_after_a_commit(false).await, 3);
 }
 
 #[tokio::test]
-async fn committing_a_message_in_a_transaction_drops_its_in_flight_redelivery() {
+async fn acking_a_message_in_a_transaction_drops_its_in_flight_redelivery() {
     assert_eq!(next_after_a_commit(true).await, 3);
 }
 
 #[tokio::test]
-async fn indeterminate_ack_reports_an_unknown_outcome() {
+async fn ack_whose_response_is_lost_reports_an_unknown_outcome() {
     let fake = leased(1).await;
     let mut consumer = attached(&fake).await;
     let delivery = take(&mut consumer, 1).await.remove(0);
@@ -116,7 +116,7 @@ async fn indeterminate_ack_reports_an_unknown_outcome() {
 }
 
 #[tokio::test]
-async fn failure_of_a_background_ack_is_reported_once_when_the_caller_asks() {
+async fn failed_background_ack_is_reported_exactly_once() {
     let fake = leased(2).await;
     let mut consumer = attached(&fake).await;
     let taken = take(&mut consumer, 2).await;
@@ -164,7 +164,7 @@ async fn totally_ordered_queue_redelivers_a_requeued_message_before_later_messag
 }
 
 #[tokio::test]
-async fn unanswered_detach_is_retried() {
+async fn unanswered_request_to_detach_a_consumer_is_retried() {
     let fake = leased(1).await;
     let consumer = attached(&fake).await;
     fake.state.lock().lose_ends = 1;
@@ -174,7 +174,7 @@ async fn unanswered_detach_is_retried() {
 
 /// Only a response confirms a detach; a stream that ends cleanly does not.
 #[tokio::test]
-async fn detach_that_is_never_answered_reports_an_unknown_outcome() {
+async fn detaching_a_consumer_reports_an_unknown_outcome_if_the_server_never_answers() {
     let fake = leased(1).await;
     let client = fake.client(Duration::from_millis(400));
     let consumer = client.raw_queue("q").consumer().attach().await.unwrap();

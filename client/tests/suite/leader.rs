@@ -63,7 +63,7 @@ async fn definite_errors_are_not_retried() {
 
 /// The first attempt may have been applied, so a rejection of the retry proves nothing.
 #[tokio::test]
-async fn write_with_a_lost_response_reports_an_unknown_outcome_even_if_its_retry_is_rejected() {
+async fn rejected_retry_of_a_possibly_applied_write_reports_an_unknown_outcome() {
     let fake = Fake::start().await;
     let queues = fake.client(WAIT_TIMEOUT).queues();
     fake.state.lock().queue_answers = ["UNKNOWN", "UNKNOWN_QUEUE", "OVERLOADED", "UNKNOWN_QUEUE"].into();

@@ -31,7 +31,7 @@ async fn until(mut condition: impl FnMut() -> bool) {
 }
 
 #[tokio::test]
-async fn messages_are_stored_in_order_and_the_session_is_ended() {
+async fn producer_messages_are_stored_in_the_order_sent() {
     let fake = Fake::start().await;
     let producer = fake.client(WAIT_TIMEOUT).raw_queue("q").producer().open().await.unwrap();
     let pending = send_all(&producer, &numbered(500)).await;
@@ -45,7 +45,7 @@ async fn messages_are_stored_in_order_and_the_session_is_ended() {
 }
 
 #[tokio::test]
-async fn window_limits_in_flight_messages_and_the_rest_are_batched() {
+async fn publishing_blocks_while_the_in_flight_window_is_full() {
     let fake = Fake::start().await;
     fake.state.lock().hold = true;
     let queue = fake.client(WAIT_TIMEOUT).raw_queue("q");
@@ -216,7 +216,7 @@ async fn permanently_rejected_resend_stops_the_producer_with_an_unknown_outcome(
 
 /// Checking whether a close succeeded can reopen the session, which must then be closed again.
 #[tokio::test]
-async fn unanswered_close_does_not_leak_the_session() {
+async fn producer_session_is_closed_even_if_a_close_request_goes_unanswered() {
     let fake = Fake::start().await;
     let queue = fake.client(WAIT_TIMEOUT).raw_queue("q");
     for lose_ends in [1, 2] {
@@ -241,7 +241,7 @@ async fn fenced_producer_cannot_close_the_session() {
 }
 
 #[tokio::test]
-async fn indeterminate_close_reports_an_unknown_outcome() {
+async fn unanswered_producer_close_reports_an_unknown_outcome() {
     let fake = Fake::start().await;
     let client = fake.client(Duration::from_millis(400));
     let producer = client.raw_queue("q").producer().open().await.unwrap();

@@ -46,7 +46,7 @@ async fn passed_on(fake: &Fake, from: &RawQueue, to: &Fake, target: RawQueue) ->
 }
 
 #[tokio::test]
-async fn handler_publishes_inherit_the_message_trace() {
+async fn messages_published_by_a_handler_continue_the_trace_of_the_consumed_message() {
     let (first, second) = (Fake::start().await, Fake::start().await);
     let queues = [&first, &second].map(|fake| fake.client(WAIT_TIMEOUT).raw_queue("q"));
     let [from, to] = queues.clone();

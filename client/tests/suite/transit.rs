@@ -15,7 +15,7 @@ fn assert_in_transit(error: &Error) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn publish_in_transit_between_shards_is_retried_and_times_out_with_an_unknown_outcome() {
+async fn publish_in_transit_between_shards_is_retried_until_it_is_confirmed_or_times_out() {
     for arrives in [true, false] {
         let ([fake], client) = in_memory(Duration::from_secs(10));
         let producer = client.raw_queue("q").producer().open().await.unwrap();
@@ -34,7 +34,7 @@ async fn publish_in_transit_between_shards_is_retried_and_times_out_with_an_unkn
 }
 
 #[tokio::test(start_paused = true)]
-async fn queue_deletion_retries_while_messages_are_in_transit_and_reports_that_if_a_retry_fails() {
+async fn queue_deletion_is_retried_while_messages_are_in_transit_between_shards() {
     let ([fake], client) = in_memory(Duration::from_secs(10));
     fake.state.lock().queue_answers = ["IN_TRANSIT", "IN_TRANSIT"].into();
     client.queues().delete("q").await.unwrap();

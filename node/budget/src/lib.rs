@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn one_owner_can_take_at_most_three_quarters_of_the_remaining_budget() {
+    fn one_tenant_can_take_at_most_three_quarters_of_the_remaining_memory_budget() {
         let budget = Budget::new(640);
         let held = ["a", "b", "c"].map(|owner| all(&budget.share(owner)));
         assert_eq!(held.each_ref().map(Vec::len), [480, 120, 30]);
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn request_waiting_for_budget_blocks_only_later_requests_of_the_same_owner() {
+    async fn request_waiting_for_memory_blocks_only_later_requests_of_the_same_tenant() {
         let budget = Budget::new(100);
         let (greedy, other) = (budget.share("greedy"), budget.share("other"));
         let _held = greedy.try_acquire(70);

@@ -56,7 +56,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn every_differing_setting_is_reported() {
+    fn queue_exists_error_lists_every_setting_that_differs_from_the_request() {
         let refused = || {
             Failure::new("the queue \"q\" exists with other settings", "")
                 .because("QUEUE_EXISTS", ("queue", "q"))

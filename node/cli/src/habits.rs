@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn each_commonly_mistaken_word_gets_a_hint() {
+    fn commands_and_options_from_other_brokers_get_a_usage_hint() {
         for (words, wanted) in HABITS {
             for word in *words {
                 let subcommand = if word.starts_with("--") { "quorate queue list" } else { "quorate" };

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn name_suggestion_reads_the_unknown_name_from_the_error_details() {
+    fn did_you_mean_hint_takes_the_misspelled_name_from_the_error_details() {
         let mut failure = Failure::new("whatever it says", "").because("UNKNOWN_QUEUE", ("queue", "ordres"));
         assert_eq!(unknown(&failure, None).map(|unknown| unknown.name), Some("ordres"));
         failure.ask("did you mean \"orders\"?");

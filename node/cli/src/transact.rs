@@ -202,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parses_a_lease_as_source_position_and_token() {
+    fn lease_argument_is_parsed_into_queue_subscription_position_and_token() {
         let lease: Lease = "orders/audit:7:12".parse().unwrap();
         assert_eq!((lease.queue.as_str(), lease.subscription.as_str()), ("orders", "audit"));
         assert_eq!((lease.position, lease.token), (7, 12));

@@ -135,7 +135,7 @@ mod tests {
 
     /// The router and the console's types come from the file.
     #[test]
-    fn committed_openapi_spec_is_up_to_date() {
+    fn checked_in_openapi_spec_is_up_to_date() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/openapi.json");
         if std::env::var("QUORATE_GOLDEN").is_ok_and(|mode| mode == "write") {
             std::fs::write(path, generated()).unwrap();
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn every_reference_resolves_and_every_operation_has_its_own_id() {
+    fn openapi_spec_has_no_dangling_references_or_duplicate_operation_ids() {
         let document: Value = serde_json::from_str(DOCUMENT).unwrap();
         let values =
             |key: &'static str| DOCUMENT.split(key).skip(1).map(|rest| rest.split('"').next().unwrap());

@@ -185,7 +185,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn per_key_state_matches_a_map_when_old_and_paged_formats_are_mixed(entries in vec((3..=5_u32, changes()), 1..12)) {
+        fn per_key_state_reads_back_correctly_when_written_in_mixed_storage_formats(entries in vec((3..=5_u32, changes()), 1..12)) {
             let (mut store, mut model) = (MemoryStore::default(), BTreeMap::new());
             for (version, changes) in entries {
                 apply(&mut store, version, &changes);

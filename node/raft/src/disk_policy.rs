@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn new_data_requires_a_majority_with_free_space() {
+    fn accepting_new_data_requires_free_disk_space_on_a_majority_of_voters() {
         let (room, short) = (Some(with(500)), Some(with(99)));
         assert_eq!(judge(&[room, room, room], false), Ok(()));
         assert_eq!(judge(&[room, room, short], false), Ok(()), "a minority that is full stops nobody");
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn replication_continues_to_a_majority_even_if_nearly_full() {
+    fn replication_continues_to_nearly_full_followers_needed_for_quorum() {
         let (room, less, hung) = (Some(with(500)), Some(with(49)), Some(stalled(500)));
         assert_eq!(spared(&[room, Some(with(20)), Some(with(10))], &[]), [3], "the fullest");
         assert_eq!(spared(&[room, Some(with(20)), Some(with(10))], &[2]), [2], "who is spared already");

@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn leader_probe_keeps_retrying_an_unreachable_host_until_the_connection_is_refused() {
+    async fn leader_crash_probe_retries_on_unreachable_host_and_stops_on_connection_refused() {
         for away in [ErrorKind::HostUnreachable, ErrorKind::NetworkUnreachable, ErrorKind::NotFound] {
             let began = tokio::time::Instant::now();
             let steps = VecDeque::from([(away, 126), (ErrorKind::ConnectionRefused, 1)]);

@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn shortened_deadline_takes_effect_immediately() {
+    async fn shortening_the_watchdog_timeout_takes_effect_immediately() {
         let (long, short) = (Duration::from_secs(60), Duration::from_secs(5));
         let began = Instant::now();
         let is_short = move || began.elapsed() >= Duration::from_secs(20);

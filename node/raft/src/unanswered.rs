@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn oversized_request_is_admitted_alone() {
+    async fn request_larger_than_the_byte_limit_is_admitted_once_no_other_is_in_flight() {
         let (requests, answers) = sides(MAX);
         assert!(requests.take(1).await);
         assert!(waits(&requests, 9 * HALF).await);

@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn learner_is_promoted_only_after_it_catches_up_quickly() {
+    fn learner_is_promoted_only_after_finishing_a_catch_up_round_within_the_time_limit() {
         let (mut rounds, start) = (Rounds::default(), Instant::now());
         let mut look = |at: Duration, last, fifth| {
             rounds.caught_up(start + at, &[4, 5], last, |id| (id == 5).then_some(fifth))

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limit_counts_connections_not_streams() {
+    fn per_user_connection_limit_counts_streams_on_one_connection_once() {
         let all = Arc::new(Shares::default());
         let take = |connection, max| all.take("ada".into(), ("clients", connection), max);
         let (first, again, other) = (take(1, 2), take(1, 2), take(2, 2));

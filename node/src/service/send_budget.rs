@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn stalled_reader_is_disconnected_only_when_others_are_waiting() {
+    async fn stalled_client_is_disconnected_only_when_other_responses_wait_for_memory() {
         let send_budget = SendBudget::default();
         let taker = || {
             let gone = Arc::new(AtomicBool::new(false));

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_after_a_rejected_batch_fail_with_a_sequence_gap_until_that_batch_is_resent() {
+    fn rejected_batch_causes_sequence_gap_errors_for_later_batches_until_it_is_resent() {
         let sequence = Sequence::new(0);
         for first in [1, 3, 5] {
             sequence.proposed(first, 2);

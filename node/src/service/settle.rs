@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_ranges_are_rejected_up_front() {
+    fn settle_request_with_too_many_ranges_or_messages_is_rejected() {
         assert!(split(vec![range("r"); SETTLE_REQUEST_RANGES_MAX + 1]).is_err());
         assert!(split(vec![Range { count: SETTLE_REQUEST_MESSAGES_MAX as u32 + 1, ..range("") }]).is_err());
     }

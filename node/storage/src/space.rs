@@ -137,14 +137,14 @@ mod tests {
     }
 
     #[test]
-    fn write_is_rejected_if_it_needs_reserved_space_or_the_node_is_waiting_for_space() {
+    fn write_is_rejected_when_unreserved_disk_space_is_insufficient() {
         assert!(room(100, 60).admits(40) && !room(100, 60).admits(41) && !room(59, 60).admits(0));
         assert!(!FreeSpace { waiting: true, ..room(100, 60) }.admits(0));
         assert!(room(119, 60).is_short() && !room(120, 60).is_short());
     }
 
     #[test]
-    fn volume_or_quota_with_less_headroom_is_the_effective_space_limit() {
+    fn effective_space_limit_is_the_tighter_of_volume_and_quota() {
         let (disk, quota) = (room(100, 90), FreeSpace { bound: Bound::Quota, ..room(50, 5) });
         assert_eq!((disk.tighter(quota), quota.tighter(disk)), (disk, disk));
         let waiting = FreeSpace { waiting: true, ..quota };

@@ -54,7 +54,7 @@ fn flip(path: &Path, at: usize) {
 }
 
 #[test]
-fn new_directory_has_no_identity_until_assigned() {
+fn new_data_directory_is_assigned_a_node_identity_only_once() {
     let tmp = tempfile::tempdir().unwrap();
     let dir = DataDir::open(tmp.path()).unwrap();
     assert_eq!(dir.contents(), Contents::New);
@@ -76,7 +76,7 @@ fn data_directory_is_locked_to_one_process() {
 }
 
 #[test]
-fn opening_the_log_marks_the_directory_as_used() {
+fn opening_the_log_records_that_the_node_may_have_voted() {
     let tmp = tempfile::tempdir().unwrap();
     assert!(used(tmp.path()).voted);
     assert!(DataDir::open(tmp.path()).unwrap().identity().unwrap().voted);
@@ -105,7 +105,7 @@ fn corrupt_identity_file_is_repaired_from_its_copy_unless_both_are_corrupt() {
 }
 
 #[test]
-fn identity_in_a_newer_format_is_not_modified() {
+fn identity_file_in_a_newer_format_is_rejected() {
     let tmp = tempfile::tempdir().unwrap();
     used(tmp.path());
     for copy in ["identity.a", "identity.b"] {
@@ -181,7 +181,7 @@ fn corrupt_lmdb_meta_page_is_reported_instead_of_rolling_back() {
 }
 
 #[test]
-fn setting_a_data_directory_aside_keeps_the_old_files_and_starts_empty() {
+fn data_directory_is_empty_after_its_files_are_moved_aside() {
     let tmp = tempfile::tempdir().unwrap();
     used(tmp.path());
     let identity = fs::read(tmp.path().join("identity.a")).unwrap();

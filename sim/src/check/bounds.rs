@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn detects_excess_memory_but_allows_one_oversized_item() {
+    fn memory_check_allows_exceeding_the_limit_only_by_one_oversized_item() {
         let bounds = Bounds { admitted: 100 * KIB };
         let found = |component, most, single| {
             let mut report = Report::default();
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn detects_an_entry_over_the_work_limit() {
+    fn detects_a_log_entry_that_touches_too_many_rows() {
         let mut report = Report::default();
         entry(7, ENTRY_ROWS_MAX, Duration::ZERO, &mut report);
         assert_eq!(report.found(), 0);

@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn only_checkable_responses_count_towards_minimum_coverage() {
+    fn producer_open_responses_do_not_count_towards_minimum_coverage() {
         let mut story = Story::default();
         for n in 1..=20 {
             story.published(1, n, n);

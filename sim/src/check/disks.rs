@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn disk_fault_deadline_restarts_when_the_fault_clears_or_the_term_changes() {
+    fn deadline_for_reacting_to_a_disk_fault_resets_on_recovery_or_a_new_term() {
         let (s, lead) = (Duration::from_secs, Lead { node: 0, term: 1, life: 1 });
         let mut since = Since::default();
         let mut look = |is_so, term, at| since.lasts(is_so, Lead { term, ..lead }, s(at));

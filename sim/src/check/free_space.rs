@@ -66,7 +66,7 @@ mod tests {
     use crate::history::{OpId, Who};
 
     #[test]
-    fn successful_publish_is_a_violation_only_if_disk_space_was_low_for_the_whole_call() {
+    fn detects_a_publish_accepted_while_disk_space_was_low_throughout() {
         let who = Some(Who { client: 0, life: 1, actor: 0 });
         let at = Duration::from_secs;
         let found = |from: u64, to: u64| {

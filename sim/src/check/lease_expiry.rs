@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn accepts_a_redelivered_lease_that_may_have_been_extended() {
+    fn lease_expiry_check_ignores_repeat_deliveries_of_the_same_lease() {
         assert_eq!(found(LEASE_MS * 9, 2), (1, Vec::new()));
     }
 }

@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn detects_a_differing_entry_term_or_state() {
+    fn detects_replicas_that_diverge_or_apply_entries_out_of_order() {
         type Act = fn(&mut Told);
         let cases: [(Act, &str); 6] = [
             (|told| told.apply(1, 1, 2, 1, Some(b"x"), 1), "another entry at 2"),

@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn detects_a_copy_that_differs_from_its_source() {
+    fn detects_skipped_or_duplicated_messages_in_a_queue_copy() {
         assert_eq!([found(&[]), found(&["1", "2"]), found(&["1", "2", "3"])], [0; 3]);
         assert_eq!([found(&["1", "1"]), found(&["2"]), found(&["1", "3"])], [1; 3]);
         assert_eq!(found(&["1", "2", "3", "3"]), 1);

@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn detects_a_state_that_differs_from_the_replay() {
+    fn detects_a_node_state_that_differs_from_replaying_the_log() {
         let (mut written, mut replay) = (written(), Replay::default());
         let entry = quorate_machine::command::Batch::new(1, vec![create("r").into()]).encode();
         written.apply(Duration::from_millis(3), 3, Some(&entry), [9; 16]);

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn excess_violations_are_counted_but_not_stored() {
+    fn violations_beyond_the_report_limit_are_counted_but_not_stored() {
         let mut report = Report::default();
         for _ in 0..100 {
             report.safety("P2", "flood", Duration::ZERO, "ä".repeat(5000));

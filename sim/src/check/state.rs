@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn node_state_may_regress_only_after_a_restart() {
+    fn applied_and_flushed_indexes_may_decrease_only_after_a_restart() {
         let less = Seen { flushed: Some(4), applied: Some(4), ..good() };
         let less_in = |life| {
             found(|watch, report| {
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn detects_a_leader_id_decreasing_within_a_term() {
+    fn detects_a_lower_node_id_taking_over_leadership_in_the_same_term() {
         let leader = good().leader.expect("there is one");
         let higher = Seen { leader: Some(leader + 1), ..good() };
         assert_eq!(found(|watch, report| watch.look(0, higher, AT, report)), Vec::<&str>::new());

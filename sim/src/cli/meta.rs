@@ -139,7 +139,7 @@ mod tests {
 
     /// Wherever a read ends.
     #[test]
-    fn disk_directory_in_output_is_replaced_by_a_placeholder_across_read_boundaries() {
+    fn disk_path_in_output_is_masked_even_when_split_across_reads() {
         let text = b"at /a/b/x and /a/b/y, not /a/c".as_slice();
         for size in 1..text.len() {
             let (mut into, mut from) = (Vec::new(), text);

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn write_is_truncated_when_space_runs_out_but_overwrites_need_no_space() {
+    fn full_simulated_disk_limits_file_growth_but_allows_overwrites() {
         let space = Space::default();
         assert_eq!(space.write(0, 1 << 30, 0), 1 << 30);
         space.leave(10_000);

@@ -42,7 +42,7 @@ fn omitting_a_fault_leaves_the_rest_of_the_plan_unchanged() {
 }
 
 #[test]
-fn planned_faults_end_before_the_simulation_does_and_clock_jumps_are_bounded() {
+fn generated_fault_plans_stay_within_their_timing_limits() {
     for seed in 0..1000 {
         let plan = Plan::from_seed(seed, 60);
         for (i, scheduled) in plan.faults.iter().enumerate() {
@@ -83,7 +83,7 @@ fn upgrades_start_from_every_format_version() {
 }
 
 #[test]
-fn profile_option_overrides_the_random_faults_and_limits_of_every_seed() {
+fn profile_overrides_the_randomly_chosen_faults_and_settings() {
     let profile =
         "plain nodes=5 faults=pause target=leader lasts-ms=400 log-kib=32".parse().expect("a profile");
     for seed in 0..100 {

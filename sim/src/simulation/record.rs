@@ -1,5 +1,5 @@
-//! Records the injected faults and the events of an application's simulation, so that `explore` can minimise
-//! a failure and print what led to it.
+//! Records the faults and events of one run in which a user's application is simulated. If the run fails,
+//! the record is used to minimise the faults and to print what led to the failure.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_definite_errors_are_recorded_as_having_no_effect() {
+    fn ambiguous_client_errors_are_recorded_as_unknown_outcomes() {
         let closed = || Error::Closed("producer");
         let waited = Duration::from_secs(1);
         for (error, is) in [

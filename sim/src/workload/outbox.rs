@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn inconsistent_sequence_number_indicates_a_different_producer_session() {
+    fn inconsistent_last_sequence_number_shows_that_the_producer_session_was_lost() {
         assert_eq!(outbox(&[Fate::Stored, Fate::Open]).opened(10), Told::Foreign, "a receipt and no message");
         assert_eq!(outbox(&[Fate::Open]).opened(12), Told::Foreign, "more than was sent");
         assert_eq!(outbox(&[Fate::Open]).opened(0), Told::Foreign, "begun anew");

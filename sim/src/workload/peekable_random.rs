@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn predicted_session_name_matches_the_next_random_numbers() {
+    fn predicting_a_session_name_does_not_consume_random_numbers() {
         let random = Foretold::new(Rng::new(1, "client"));
         for _ in 0..10 {
             let told = random.session();

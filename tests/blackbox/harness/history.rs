@@ -124,7 +124,7 @@ impl History {
 }
 
 #[test]
-fn detects_each_kind_of_guarantee_violation() {
+fn history_checker_detects_each_kind_of_guarantee_violation() {
     let at = |second| Duration::from_secs(second)..Duration::from_millis(second * 1000 + 1);
     let good = History {
         publishes: (1..=2).map(|n| (at(2 * n), (0, n), Outcome::At(n))).collect(),

@@ -58,7 +58,7 @@ fn session_cookie_works_only_with_the_csrf_header_and_until_logout() {
 }
 
 #[test]
-fn login_sessions_end_on_a_password_change_and_never_exhaust_the_token_limit() {
+fn login_session_is_revoked_by_too_many_newer_logins_or_a_password_change() {
     let (cluster, api) = single(&[], "");
     let admin = with_token(&api, &admin_token(&api));
     admin.ok("PUT /v1/users/ada", r#"{"password":"ada's secret"}"#);

@@ -115,7 +115,7 @@ fn kv_entries_and_idempotency_keys_have_separate_quotas() {
 }
 
 #[test]
-fn deleting_by_prefix_takes_several_batches_and_spares_other_keys() {
+fn kv_prefix_delete_removes_only_matching_keys_across_several_batches() {
     let (cluster, api) = single(&[], "");
     for batch in 0..6 {
         let prefix = ["a", "b"][batch % 2];

@@ -8,7 +8,7 @@ use crate::harness::{s, until};
 const PUBLISH: &str = "POST /v1/queues/q/messages";
 
 #[test]
-fn idempotent_retry_gets_the_original_response_even_if_it_would_now_fail() {
+fn idempotent_retry_replays_the_original_response_even_when_the_queue_is_full() {
     let (cluster, api) = single(&[], r#"{"max_length":1}"#);
     let (a, b) = (api.header("Idempotency-Key: a"), api.header("Idempotency-Key: b"));
     let (first, again) = (a.call(PUBLISH, "x"), a.call(PUBLISH, "x"));
@@ -30,7 +30,7 @@ fn idempotent_retry_gets_the_original_response_even_if_it_would_now_fail() {
 }
 
 #[test]
-fn idempotency_keys_are_per_user_and_grant_no_access() {
+fn idempotency_keys_are_scoped_per_user_and_do_not_bypass_permissions() {
     let (_cluster, api) = single(&[], "");
     let admin = with_token(&api, &admin_token(&api));
     let may_publish = json!([{ "namespace": "default", "pattern": "q", "permissions": ["publish"] }]);

@@ -78,7 +78,7 @@ fn queues_are_filtered_sorted_and_paged_on_the_server() {
 }
 
 #[test]
-fn rate_history_reflects_publishes() {
+fn publish_rate_history_shows_a_nonzero_rate_after_publishing() {
     let (_cluster, api) = single(&[], "");
     until("a rate", s(60), || {
         api.ok("POST /v1/queues/q/messages", "x");

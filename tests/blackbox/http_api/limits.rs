@@ -36,7 +36,7 @@ fn peak_mib(node: &Node) -> u64 {
 }
 
 #[test]
-fn hostile_bodies_are_rejected_in_bounded_memory() {
+fn oversized_or_deeply_nested_request_bodies_are_rejected_using_bounded_memory() {
     let (cluster, api) = single(&[], "");
     let node = &cluster.nodes()[0];
     let before = peak_mib(node);
@@ -59,7 +59,7 @@ fn hostile_bodies_are_rejected_in_bounded_memory() {
 }
 
 #[test]
-fn unfinished_chunked_uploads_reserve_only_about_their_size() {
+fn unfinished_chunked_uploads_leave_enough_memory_for_a_large_publish() {
     let (cluster, api) = single(&[], "");
     let head = format!("{PUBLISH} HTTP/1.1\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n\r\n");
     let begun = format!("{head}{:x}\r\n{}\r\n", 90_000, "x".repeat(90_000));
@@ -113,7 +113,7 @@ fn long_polls_count_as_client_connections_and_do_not_block_health_probes() {
 }
 
 #[test]
-fn quotas_and_auditing_apply_through_a_follower() {
+fn quotas_and_audit_logging_apply_to_requests_sent_to_a_follower() {
     let cluster = Cluster::start(3, &[]);
     let api = api_of(&cluster, cluster.follower());
     let admin = with_token(&api, &admin_token(&api));
@@ -163,7 +163,7 @@ fn thousands_of_idle_streaming_readers_do_not_block_deliveries() {
 
 /// JSON escapes each byte in six, so two unread responses exceed the send budget although the messages fit.
 #[test]
-fn auto_ack_receive_does_not_ack_until_there_is_memory_for_its_response() {
+fn auto_ack_receive_delays_the_ack_until_memory_for_the_response_is_available() {
     let (cluster, api) = single(&[], r#"{"auto_ack":true}"#);
     let receive = || {
         api.ok(PUBLISH, vec![1; 6_500_000]);
@@ -207,7 +207,7 @@ fn an_http2_upload_that_is_reset_halfway_is_not_stored() {
 }
 
 #[test]
-fn write_with_an_inapplicable_quorate_header_is_rejected() {
+fn write_request_with_a_quorate_header_unsupported_by_the_endpoint_is_rejected() {
     let (_cluster, api) = single(&[], "");
     api.ok(PUBLISH, "order");
     api.header("Quorate-Namespace: test").call("POST /v1/queues/q/purge", "").fails(400, "quorate-namespace");

@@ -105,7 +105,7 @@ fn receive_draws_from_every_partition_and_leases_only_the_messages_it_returns() 
 }
 
 #[test]
-fn long_polls_wake_for_any_partition_and_auto_ack_loses_nothing() {
+fn long_polls_wake_on_a_publish_to_any_partition() {
     let (_cluster, api) = partitioned(r#","auto_ack":true"#);
     assert_eq!(api.ok("POST /v1/queues/q/receive", r#"{"wait_ms":300}"#), json!({ "messages": [] }));
     let mut bodies = scope(|scope| {
@@ -125,7 +125,7 @@ fn long_polls_wake_for_any_partition_and_auto_ack_loses_nothing() {
 }
 
 #[test]
-fn long_poll_gets_the_next_message_of_a_key_when_the_first_is_settled() {
+fn long_poll_gets_the_next_message_with_the_same_key_once_the_previous_is_acked() {
     let (_cluster, api) = partitioned(r#","order":"key","lease_ms":600000"#);
     let keyed = api.header(&format!("Quorate-Key: {}", key_in(2)));
     ["first", "second"].into_iter().for_each(|body| _ = keyed.ok("POST /v1/queues/q/messages", body));
@@ -144,7 +144,7 @@ fn long_poll_gets_the_next_message_of_a_key_when_the_first_is_settled() {
 }
 
 #[test]
-fn transaction_runs_in_the_partition_of_its_leases() {
+fn transaction_runs_in_the_partition_of_the_messages_it_settles() {
     let (_cluster, api) = partitioned("");
     api.ok("PUT /v1/queues/plain", "");
     publish(&api, &[0, 1, 2]);
@@ -259,7 +259,7 @@ fn redrive_pause_seek_and_purge_apply_to_all_partitions() {
 }
 
 #[test]
-fn adding_partitions_requires_an_explicit_request_and_consent_to_remap_keys() {
+fn adding_partitions_requires_the_partitions_endpoint_and_the_remap_keys_option() {
     let (_cluster, api) = partitioned("");
     let admin = with_token(&api, &admin_token(&api));
     let grants =
@@ -308,7 +308,7 @@ fn index_of(cluster: &Cluster, name: &str) -> usize {
 }
 
 #[test]
-fn client_certificate_authenticates_in_every_shard_when_a_follower_forwards() {
+fn client_certificate_authenticates_requests_that_a_follower_forwards_to_any_shard() {
     let mut cluster = Cluster::prepare(3, &[]);
     let dir = cluster.path("tls");
     let tls = |args: &[&str]| Command::new("", &[&["tls"], args, &["--dir", &dir]].concat()).run().ok();
@@ -348,7 +348,7 @@ fn client_certificate_authenticates_in_every_shard_when_a_follower_forwards() {
 }
 
 #[test]
-fn unavailable_shard_is_reported_while_the_others_deliver() {
+fn unavailable_shard_is_reported_while_other_shards_keep_delivering_messages() {
     let mut cluster = Cluster::start(3, &["--voters-max", "3"]);
     let data_node = cluster.add("n4");
     cluster.restart(data_node);

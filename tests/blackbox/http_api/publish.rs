@@ -24,7 +24,7 @@ fn concurrent_http_publishes_each_get_their_own_position_or_error() {
 }
 
 #[test]
-fn bodies_and_metadata_come_back_exactly() {
+fn published_bodies_and_metadata_are_read_back_unchanged() {
     let (cluster, api) = single(&[], "");
     let json = r#"{ "n": 9007199254740993, "n": 1.10 }"#;
     // With a byte order mark and CRLF, as Windows saves a file.
@@ -74,7 +74,7 @@ fn the_three_modes_of_cloudevents_store_the_same_message() {
 }
 
 #[test]
-fn unsupported_request_input_is_rejected_instead_of_ignored() {
+fn unsupported_headers_parameters_and_json_fields_are_rejected_instead_of_ignored() {
     let (_cluster, api) = single(&[], "");
     api.ok("POST /v1/queues/q/messages", "kept");
     api.header("Quorate-Delay: 5").call("POST /v1/queues/q/messages", "x").fails(400, "Delay-Ms");

@@ -86,7 +86,7 @@ fn a_long_poll_that_was_abandoned_takes_no_message() {
 }
 
 #[test]
-fn auto_ack_leaves_nothing_to_settle() {
+fn auto_ack_receive_returns_acknowledged_messages_without_leases() {
     let (_cluster, api) = single(&[], r#"{"auto_ack":true}"#);
     publish(&api, 2);
     assert_eq!(each(&receive(&api, r#"{"count":5}"#), "lease"), [Value::Null, Value::Null]);
@@ -95,7 +95,7 @@ fn auto_ack_leaves_nothing_to_settle() {
 }
 
 #[test]
-fn settle_rejects_duplicate_leases_and_those_of_other_subscriptions() {
+fn settle_request_with_a_duplicate_lease_or_a_lease_from_another_queue_is_rejected() {
     let (_cluster, api) = single(&[], "");
     api.ok("PUT /v1/queues/other", "");
     publish(&api, 1);

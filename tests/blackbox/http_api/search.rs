@@ -24,7 +24,7 @@ fn found(api: &Curl, query: &str) -> Vec<u64> {
 }
 
 #[test]
-fn search_by_id_header_time_and_escaped_text() {
+fn search_finds_messages_by_id_header_publish_time_or_json_escaped_text() {
     let (_cluster, api) = single(&[], "");
     publish(
         &api,
@@ -48,7 +48,7 @@ fn search_by_id_header_time_and_escaped_text() {
 }
 
 #[test]
-fn newest_first_search_lists_every_message_once_when_large_messages_shorten_pages() {
+fn newest_first_search_pages_through_mixed_size_messages_without_gaps_or_duplicates() {
     let (_cluster, api) = single(&[], "");
     for (count, bytes) in [(1000, 1), (7, 1 << 20), (500, 1)] {
         publish(&api, "q", (0..count).map(|_| json!({ "body": "x".repeat(bytes) })));

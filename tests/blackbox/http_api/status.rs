@@ -42,7 +42,7 @@ fn message_status_shows_failures_progress_and_the_result() {
 }
 
 #[test]
-fn status_long_poll_returns_for_a_parked_message_which_can_then_be_cancelled() {
+fn long_poll_for_message_status_returns_when_the_message_is_parked() {
     let (_cluster, api) = single(&[], "");
     api.ok(OPTIONS, r#"{"keep_status_ms":600000}"#);
     api.header("Quorate-Id: 7").ok("POST /v1/queues/q/messages", "x");
@@ -81,7 +81,7 @@ fn message_key_header_must_be_utf8_or_base64() {
 }
 
 #[test]
-fn traceparent_is_stored_with_the_message_but_ignored_when_matching_idempotent_retries() {
+fn retry_with_a_different_traceparent_header_is_still_deduplicated() {
     let (_cluster, api) = single(&[], "");
     let parent = |span| format!("00-0af7651916cd43dd8448eb211c80319c-b7ad6b716920333{span}-01");
     for span in [1, 2] {
@@ -95,7 +95,7 @@ fn traceparent_is_stored_with_the_message_but_ignored_when_matching_idempotent_r
 }
 
 #[test]
-fn creating_an_existing_queue_with_different_settings_lists_the_conflicting_ones() {
+fn creating_an_existing_queue_with_different_settings_fails_and_lists_the_differences() {
     let (_cluster, api) = single(&[], r#"{"order":"key","ttl_ms":5000}"#);
     api.call("PUT /v1/queues/q", r#"{"order":"key","max_deaths":9}"#).fails(409, "(max_deaths, ttl_ms)");
     api.call("PUT /v1/queues/q/subscriptions/default", r#"{"order":"key","lease_ms":900}"#)

@@ -127,7 +127,7 @@ fn nested(name: &str) -> Option<String> {
 }
 
 #[test]
-fn schema_mismatches_are_reported() {
+fn json_schema_checker_reports_missing_extra_and_mistyped_keys() {
     let shape = Shape::read("a:number b?:text|null c?:list-time");
     let problems = |text: &str| shape.problems(&serde_json::from_str(text).expect("JSON")).len();
     assert_eq!(problems(r#"{"a":1}"#), 0);

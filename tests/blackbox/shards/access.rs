@@ -38,7 +38,7 @@ fn token_revocation_applies_to_every_shard_or_reports_the_lagging_shards() {
 }
 
 #[test]
-fn shard_that_keeps_its_quorum_serves_and_restarts_while_three_of_five_nodes_are_down() {
+fn data_shard_serves_requests_and_restarts_while_the_metadata_shard_is_down() {
     let mut cluster = start(2, &[]);
     pin(&cluster, place(&cluster, "shop"), [2, 3, 4]);
     let root = token(&cluster, "root", "user create root --admin --token t");
@@ -56,7 +56,7 @@ fn shard_that_keeps_its_quorum_serves_and_restarts_while_three_of_five_nodes_are
 }
 
 #[test]
-fn shard_rejects_requests_when_its_copy_of_the_user_catalogue_is_too_stale() {
+fn shard_rejects_requests_when_its_cached_user_metadata_exceeds_the_maximum_age() {
     let mut cluster = start(2, &["--catalogue-max-age", "5s"]);
     pin(&cluster, place(&cluster, "shop"), [2, 3, 4]);
     [0, 1].into_iter().for_each(|index| cluster.kill(index));

@@ -46,7 +46,7 @@ fn one_backup_restores_all_shards() {
 }
 
 #[test]
-fn data_shard_is_recovered_from_a_survivor_and_then_from_a_backup() {
+fn data_shard_can_be_recovered_from_a_surviving_replica_or_from_a_backup() {
     let mut cluster = start(3, &[]);
     pin(&cluster, place(&cluster, "shop"), [3, 4, 5]);
     run(&cluster, "publish q saved --namespace shop").ok();

@@ -100,7 +100,7 @@ fn voter_of_a_shard_without_quorum_is_neither_replaced_nor_removed() {
 }
 
 #[test]
-fn damaged_replica_prevents_startup_and_the_rejoin_flag_replaces_only_that_replica() {
+fn rejoin_flag_replaces_only_the_damaged_shard_replica() {
     let mut cluster = Cluster::start(3, &[]);
     let (shard, other) = (place(&cluster, "shop"), place(&cluster, "bank"));
     let dir = cluster.nodes()[2].data_dir.clone();

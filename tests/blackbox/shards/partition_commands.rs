@@ -42,7 +42,7 @@ fn filled() -> Cluster {
 }
 
 #[test]
-fn listings_cover_every_partition_and_label_positions() {
+fn message_listings_cover_all_partitions_and_show_each_messages_partition() {
     let cluster = filled();
     for line in ["peek q", "read q", "read q --follow --count 6"] {
         let mut partitions = column(&rows(&cluster, line), "partition");
@@ -178,7 +178,7 @@ fn each_partition_has_its_own_key_value_store() {
 }
 
 #[test]
-fn adding_partitions_requires_the_remap_keys_flag_and_rejected_updates_have_no_effect() {
+fn adding_partitions_requires_the_remap_keys_flag() {
     let cluster = filled();
     run(&cluster, "queue update q --partitions 4 --ttl 1h")
         .fails(2, &["order", "Ids", "KV keys", "--remap-keys"]);
@@ -220,7 +220,7 @@ fn queue_show_warns_about_undelivered_dead_letters_per_partition() {
 }
 
 #[test]
-fn a_namespace_administrator_is_told_who_can_add_partitions() {
+fn permission_error_for_adding_partitions_says_who_may_add_them() {
     let cluster = filled();
     let (root, team) = (cluster.path("root"), cluster.path("team"));
     run(&cluster, &format!("user create root --admin --token t --to {root}")).ok();
@@ -232,7 +232,7 @@ fn a_namespace_administrator_is_told_who_can_add_partitions() {
 }
 
 #[test]
-fn export_and_import_keep_partitions_and_shards() {
+fn export_and_import_preserve_partition_counts_and_shard_placement() {
     let (old, new) = (Cluster::start(1, &[]), Cluster::start(1, &[]));
     assert!(run(&old, "queue create q --partitions 4 --shards 2").ok().stderr.contains(FIRST_SHARD));
     assert_eq!(run(&old, "namespace create shop --partitions 3 --shards 2").ok().stderr, "");
@@ -280,7 +280,7 @@ fn an_unavailable_partition_is_reported_and_not_counted_as_empty() {
 }
 
 #[test]
-fn benchmarks_verify_partitioned_queues_and_clean_up() {
+fn bench_commands_pass_verification_on_partitioned_queues_and_leave_no_data_behind() {
     let cluster = Cluster::start(1, &[]);
     let shape = "--partitions 3 --shards 1 --producers 2 --consumers 2 --size 32 --seconds 1 --warmup 0";
     for work in [
@@ -299,7 +299,7 @@ fn benchmarks_verify_partitioned_queues_and_clean_up() {
 }
 
 #[test]
-fn inspect_reads_one_partition_at_a_time() {
+fn offline_inspect_command_reads_one_partition_at_a_time() {
     let mut cluster = filled();
     cluster.node(0).stop();
     let inspect = format!("inspect {}", cluster.nodes()[0].data_dir.display());

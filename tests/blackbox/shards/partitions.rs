@@ -177,7 +177,7 @@ fn transaction_that_publishes_to_an_unknown_queue_is_rejected_without_effect() {
 }
 
 #[test]
-fn partition_that_was_down_gets_the_definitions_and_messages_that_it_missed() {
+fn partition_catches_up_on_subscription_changes_and_messages_after_an_outage() {
     let (mut cluster, rt) = (start(2, &[]), runtime());
     let client = cluster.client(s(120));
     let (impatient, settings) = (client.with_timeout(s(3)), SubscriptionSettings::default());

@@ -95,7 +95,7 @@ fn namespace_recreated_in_another_shard_does_not_reuse_message_positions() {
 }
 
 #[test]
-fn namespaces_share_shards_at_the_shard_limit_and_a_failed_create_leaks_no_shard() {
+fn new_namespaces_share_existing_shards_once_the_shard_limit_is_reached() {
     let cluster = Cluster::start(1, &["--shards-per-node", "2"]);
     run(&cluster, "namespace create default --partitions 1").fails(1, &["NAMESPACE_EXISTS"]);
     run(&cluster, "namespace create a/b --partitions 1").fails(1, &["INVALID"]);

@@ -24,7 +24,7 @@ fn covers(name: &str, host: &str) -> bool {
 }
 
 #[test]
-fn the_certificate_names_every_pod_and_every_address() {
+fn tls_certificate_covers_every_pod_identity_and_client_address() {
     let objects = example("cert-manager").set(&["external.type=", "replicaCount=9"]).objects();
     let certificate = only(&objects, "Certificate");
     for pod in 0..9 {
@@ -59,7 +59,7 @@ fn certificates_are_mounted_without_subpath_so_that_renewals_reach_the_pods() {
 }
 
 #[test]
-fn secret_mounts_are_restricted_and_the_token_is_optional() {
+fn secret_volumes_use_mode_0440_and_the_auth_token_secret_is_optional() {
     let objects = example("production").upgrade().set(&["scaleDown.hook=always"]).objects();
     let pods: Vec<Pod> = objects.iter().filter(|o| o.pod().is_some()).map(|o| Pod::of(o, 0)).collect();
     assert_eq!(pods.len(), 3, "nodes, test, and the step before scaling down");
@@ -124,7 +124,7 @@ fn external_clients_get_an_address_that_routes_to_the_pod() {
 }
 
 #[test]
-fn members_are_removed_before_their_pods_only_on_scale_down() {
+fn member_removal_hook_is_a_pre_upgrade_job_rendered_only_when_needed_or_forced() {
     let job = |release: &Release| release.objects().into_iter().find(|object| object.kind() == "Job");
     let release = Release::new("rel");
     let always = release.clone().set(&["scaleDown.hook=always"]);
@@ -153,7 +153,7 @@ fn install_notes_warn_about_insecure_settings() {
 }
 
 #[test]
-fn http_api_is_exposed_only_on_request() {
+fn http_api_is_not_exposed_by_default_with_a_load_balancer_or_network_policy() {
     let served_and_exposed = |values: &[&str]| {
         let objects = example("default").set(values).objects();
         let config = find(&objects, "ConfigMap", "rel-quorate").text("/data/quorate.toml").to_owned();

@@ -84,7 +84,7 @@ pub fn try_upgrade(release: &Release, set: &str, spec: &Value) -> Result<Vec<Obj
 }
 
 #[test]
-fn members_are_removed_only_when_their_pods_will_be_deleted() {
+fn member_removal_hook_is_rendered_only_when_an_upgrade_lowers_the_replica_count() {
     let jobs = |replicas| {
         let objects = upgrade(&Release::new("rel"), "rel-quorate", replicas);
         objects.iter().filter(|object| object.kind() == "Job").count()

@@ -13,7 +13,7 @@ const VERSIONS: [&str; 3] = ["1.30", "1.34", "1.37"];
 const NAMES: [&str; 4] = ["rel", "n", "on", "1e3"];
 
 #[test]
-fn matrix_covers_the_oldest_and_newest_kubernetes_versions() {
+fn test_matrix_covers_the_oldest_and_newest_supported_kubernetes_versions() {
     let tools = tools();
     let chart = std::fs::read_to_string(root().join("helm/quorate/Chart.yaml")).expect("the chart");
     assert!(chart.contains(&format!("kubeVersion: \">={}.0-0\"", VERSIONS[0])), "{chart}");

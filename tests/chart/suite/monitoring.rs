@@ -21,7 +21,7 @@ fn monitored() -> Release {
 }
 
 #[test]
-fn rules_and_dashboards_are_installed_unmodified() {
+fn prometheus_rules_and_grafana_dashboards_are_installed_unmodified() {
     let tools = tools();
     let dir = tempfile::tempdir().expect("a directory");
     copy_chart(dir.path());
@@ -57,7 +57,7 @@ fn each_pod_is_scraped_once_on_a_declared_port() {
 }
 
 #[test]
-fn prometheus_sends_a_token_if_configured() {
+fn pod_monitor_uses_a_bearer_token_only_if_a_token_secret_is_configured() {
     let endpoint = |release: Release| {
         only(&release.objects(), "PodMonitor").at("/spec/podMetricsEndpoints/0/authorization").clone()
     };

@@ -23,7 +23,7 @@ pub fn settings(objects: &[Object]) -> toml::Table {
 }
 
 #[test]
-fn only_settings_changes_restart_the_nodes() {
+fn server_config_changes_restart_pods_but_scaling_and_service_changes_do_not() {
     let release = Release::new("rel");
     let before = template(&release);
     let quiet = [
@@ -95,7 +95,7 @@ fn nodes_find_peers_by_stable_names() {
 }
 
 #[test]
-fn each_pod_has_a_service_that_peers_fall_back_to() {
+fn each_pod_has_its_own_service_as_a_fallback_peer_address() {
     const VARIABLE: &str = "QUORATE_PEER_FALLBACK_HOST";
     let release = Release::new("rel").set(&["replicaCount=5"]).namespace("queues");
     let objects = release.objects();
@@ -115,7 +115,7 @@ fn each_pod_has_a_service_that_peers_fall_back_to() {
 
 /// `helm upgrade --reuse-values` renders the new templates with the old chart's defaults.
 #[test]
-fn upgrade_reusing_values_of_the_oldest_chart_version_renders_the_same_objects() {
+fn chart_renders_the_same_objects_with_the_oldest_and_the_current_default_values() {
     let dir = tempfile::tempdir().expect("a directory");
     copy_chart(dir.path());
     fs::copy(root().join("tests/chart/first-values.yaml"), dir.path().join("values.yaml")).expect("a copy");
@@ -124,7 +124,7 @@ fn upgrade_reusing_values_of_the_oldest_chart_version_renders_the_same_objects()
 }
 
 #[test]
-fn nodes_only_join_when_bootstrap_is_disabled() {
+fn disabling_bootstrap_configures_nodes_to_join_an_existing_cluster() {
     let settings = settings(&Release::new("rel").set(&["bootstrap.enabled=false"]).objects());
     assert!(settings.contains_key("join") && !settings.contains_key("bootstrap"), "{settings}");
 }
@@ -151,7 +151,7 @@ fn rolling_updates_and_evictions_take_down_one_node_at_a_time() {
 }
 
 #[test]
-fn hard_spread_setting_requires_pod_anti_affinity_by_host() {
+fn hard_spread_setting_adds_a_required_pod_anti_affinity_by_hostname() {
     let affinity = |values: &[&str]| {
         let nodes = nodes(&Release::new("rel").set(values));
         nodes.at("/spec/template/spec/affinity").clone()
@@ -186,7 +186,7 @@ fn known() -> Vec<String> {
 }
 
 #[test]
-fn chart_covers_every_server_setting() {
+fn every_server_setting_is_in_the_values_schema_or_set_by_the_chart() {
     let schema = fs::read_to_string(root().join("helm/quorate/values.schema.json")).expect("the schema");
     let schema: Value = serde_json::from_str(&schema).expect("JSON");
     let free = schema["properties"]["config"]["properties"].as_object().expect("settings");

@@ -81,6 +81,6 @@ fn invalid_values_are_rejected_with_a_helpful_message() {
 }
 
 #[test]
-fn upgrade_may_scale_below_the_bootstrap_size() {
+fn upgrade_may_set_the_replica_count_below_the_initial_cluster_size() {
     Release::new("rel").set(&["replicaCount=1"]).upgrade().text().expect("the cluster is there already");
 }

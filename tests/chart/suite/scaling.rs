@@ -21,7 +21,7 @@ fn settings_of(objects: &[Object], index: u32) -> toml::Table {
 
 /// An older image exits when its file has a setting that it does not know.
 #[test]
-fn shard_settings_reach_the_nodes_only_when_they_are_set() {
+fn shard_settings_appear_in_the_node_config_only_when_set_in_helm_values() {
     let plain = Release::new("rel").text().expect("objects");
     for word in ["voters-max", "zone =", "QUORATE_ZONE", "replace-after", "shards-per-node", "catalogue"] {
         assert!(!plain.contains(word), "{word}");
@@ -67,7 +67,7 @@ fn pod_names_are_added_to_the_certificate_in_blocks_of_64() {
 }
 
 #[test]
-fn pod_with_ordinal_9_advertises_the_node_port_of_its_service() {
+fn tenth_pod_advertises_the_node_port_of_its_own_service() {
     let objects = elastic(10).set(&["external.type=NodePort"]).objects();
     let port = find(&objects, "Service", "rel-quorate-9").number("/spec/ports/0/nodePort");
     let variables = Pod::of(only(&objects, "StatefulSet"), 9).variables("10.0.0.2");

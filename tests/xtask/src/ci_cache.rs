@@ -22,7 +22,7 @@ fn check(name: &str, script: &str) {
 
 #[test]
 #[ignore = "needs Git: `cargo xtask suites`"]
-fn ci_cache_holds_only_committed_files_and_earlier_build_output() {
+fn ci_cache_holds_only_files_committed_to_git_and_earlier_build_output() {
     let script = r#"
         echo 2 >changed; rm removed; commit; echo 3 | tee changed untracked
         cached 'test "$(echo *)" = "changed same target"; grep 2 changed; test -e target/built; echo 4 >changed'

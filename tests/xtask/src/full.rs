@@ -111,7 +111,7 @@ fn fresh_seeds(count: u64) -> String {
 }
 
 #[test]
-fn resuming_skips_only_steps_that_passed_on_the_same_commit() {
+fn resumed_test_run_skips_only_steps_that_passed_on_the_same_commit() {
     let records = std::env::temp_dir().join(format!("quorate-full-{}", std::process::id()));
     let run = |work: fn() -> bool, resume, commit: Option<&str>| {
         run_steps(&[("step", work)], &Options { resume, skip: Vec::new() }, &records, || {

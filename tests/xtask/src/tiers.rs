@@ -18,8 +18,11 @@ pub fn tidy() -> bool {
 /// The edit loop. It selects the whole workspace, so that it shares its features and builds with `test`.
 pub fn check() -> bool {
     // The one that is skipped fills entries to their limits, which takes a minute.
-    let mut tests =
-        runner(PRODUCT, "check", "--lib --bins --test machine --test model -- --skip touches_more_rows_than");
+    let mut tests = runner(
+        PRODUCT,
+        "check",
+        "--lib --bins --test machine --test model -- --skip within_the_row_access_limit",
+    );
     tests.env("QUORATE_CASES", "64");
     lint::format() && tidy() && step("unit and state-machine tests", || run_tests(tests))
 }

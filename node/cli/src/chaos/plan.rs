@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn seven_consecutive_seeds_cover_every_fault_kind_as_their_first_fault() {
+    fn every_fault_kind_starts_a_fault_plan_within_seven_consecutive_seeds() {
         let all = Kind::value_variants();
         let first = Vec::from_iter((40..47).map(|seed| Plan::draw(seed, all).0[0].kind));
         assert!(all.iter().all(|kind| first.contains(kind)), "{first:?}");

@@ -162,7 +162,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn publish_error_reports_confirmed_messages_and_those_with_an_unknown_outcome() {
+    fn publish_error_reports_which_input_lines_were_confirmed_and_which_are_in_doubt() {
         let mut report = Report::default();
         report.stored(1, Receipt { position: 7, duplicate: false });
         let no_leader = Error::NoLeader { waited: Duration::from_secs(30), answers: Vec::new() };

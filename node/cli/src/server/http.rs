@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cors_origin_with_a_path_wildcard_or_default_port_is_invalid() {
+    fn cors_origin_must_not_contain_a_path_or_a_wildcard_or_a_default_port() {
         assert!(is_origin("https://app.example.com") && is_origin("http://localhost:3000"));
         for text in
             ["*", "null", "app.example.com", "https://app.example.com/", "https://app.example.com:443"]

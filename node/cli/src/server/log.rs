@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn last_log_level_per_module_wins_and_empty_directives_are_ignored() {
+    fn last_log_level_given_for_a_module_wins() {
         let levels = parse("openraft=error,h2=error,info, openraft=warn,").expect("levels");
         assert!(levels.would_enable("quorate_raft", &Level::INFO));
         assert!(levels.would_enable("openraft::core", &Level::WARN));

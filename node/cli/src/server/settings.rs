@@ -466,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn ambiguous_config_file_is_rejected() {
+    fn config_file_with_a_duplicate_setting_or_a_wrong_value_type_is_rejected() {
         let wrong = |line: &str, says: &str| {
             let file = format!("name = \"n1\"\nbootstrap = \"n1=127.0.0.1:7401\"\n{line}\n");
             let error = of_file(&file).expect_err(line).to_string();

@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_rule_error_shows_the_syntax() {
+    fn invalid_dead_letter_rule_error_shows_the_syntax_or_the_unknown_event() {
         for (text, says) in [("dead", "exhausted,parked"), ("lost=dead", "\"lost\""), ("=dead", "\"\"")] {
             assert!(rule(text).expect_err("it is none").contains(says), "{text}");
         }

@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rate_is_per_second_unless_it_names_a_period() {
+    fn rate_limit_without_a_period_is_parsed_as_per_second() {
         let per = |count, seconds| Ok((count, Duration::from_secs(seconds)));
         assert_eq!(
             ["50", "100/m", "3/10s", "0/1h"].map(rate),

@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn subject_pattern_rejects_partial_wildcards_and_a_tail_wildcard_that_is_not_last() {
+    fn subject_pattern_rejects_misplaced_wildcards_and_empty_segments() {
         for good in ["", "a", "*", ">", "a.*.b.>"] {
             assert!(is_pattern(good), "{good}");
         }

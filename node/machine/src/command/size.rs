@@ -107,7 +107,7 @@ mod tests {
     use crate::command::{CreateQueue, Publish, Tick};
 
     #[test]
-    fn entry_built_from_premeasured_commands_has_the_standard_encoding_and_predicted_size() {
+    fn log_entry_built_from_size_checked_commands_matches_the_standard_encoding() {
         let publish = |bytes: usize| {
             let (lengths, messages) = Publish::pack(&[vec![7; bytes], Vec::new()]);
             Op::Publish(Publish { queue: "jobs".into(), lengths, messages, ..Publish::default() })

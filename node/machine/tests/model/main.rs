@@ -398,7 +398,7 @@ proptest! {
     #![proptest_config(Config { cases: cases() / 4, max_shrink_iters: 5000, failure_persistence: None, ..Config::default() })]
     /// Whatever stands in the way of a message is told by `explain`, and gives way to its cure.
     #[test]
-    fn following_the_advice_of_the_explain_command_drains_the_queue(entries in entries()) {
+    fn following_the_explain_commands_advice_always_empties_the_queue(entries in entries()) {
         explained::after(&entries).and_then(explained::Cured::new).and_then(|mut one| one.empty_all()).map_err(failed)?;
     }
 }
@@ -406,7 +406,7 @@ proptest! {
 /// Each obstacle comes up among some histories, which are always the same.
 #[test]
 #[ignore = "full tier: slow"]
-fn advice_of_the_explain_command_resolves_every_cause_of_stalled_delivery() {
+fn generated_cases_exercise_the_explain_commands_advice_for_every_cause_of_a_stall() {
     let (mut runner, entries, mut met) = (TestRunner::deterministic(), entries(), Tally::new());
     for _ in 0..CASES_COUNTED / 4 {
         let case = entries.new_tree(&mut runner).expect("nothing is filtered").current();

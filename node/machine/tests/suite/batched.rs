@@ -151,7 +151,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 128, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn batched_commands_return_the_same_results_as_single_ones(
+    fn commands_return_the_same_results_whether_batched_or_applied_one_by_one(
         order in prop::sample::select(&[Order::None, Order::Key, Order::Total][..]),
         entries in prop::collection::vec(prop::collection::vec(command(), 1..16), 1..4),
     ) {
@@ -197,7 +197,7 @@ fn rejected_transaction_publishes_nothing_and_does_not_affect_the_rest_of_the_ba
 }
 
 #[test]
-fn small_and_large_transactions_are_deduplicated_when_retried_in_another_log_format() {
+fn retried_transactions_are_deduplicated_across_log_format_versions() {
     let large = |seq| {
         let put = (0..200).map(|at| Put { key: format!("k{at}"), ..Put::default() }).collect();
         Op::from(Transact { put, publish: vec![to("next", [String::new()]); 16], ..step(seq, leased(3)) })

@@ -143,14 +143,14 @@ fn acknowledge(load: &mut Load, leased: Vec<Got>) {
 }
 
 #[test]
-fn transaction_touches_at_most_6_rows() {
+fn transaction_accesses_at_most_6_storage_rows_on_average() {
     let (before, now) = (per_transaction(1), per_transaction(FORMAT_VERSION));
     println!("rows per transaction: {now:.3}, in version 1 {before:.1}");
     assert!(now <= 6.0 && before > 20.0, "{now}, {before}");
 }
 
 #[test]
-fn message_whose_key_has_no_backlog_touches_at_most_5_rows() {
+fn message_whose_key_has_no_backlog_accesses_at_most_5_storage_rows_on_average() {
     let in_turn = |number| format!("key-{}", number % KEYS);
     let (before, now) = (per_keyed_message(1, in_turn), per_keyed_message(FORMAT_VERSION, in_turn));
     println!("rows per message, keys in turn: {now:.3}, in version 1 {before:.1}");
@@ -158,7 +158,7 @@ fn message_whose_key_has_no_backlog_touches_at_most_5_rows() {
 }
 
 #[test]
-fn per_key_state_migrates_to_the_paged_format_under_mixed_version_load() {
+fn per_key_state_migrates_to_paged_storage_while_log_entry_versions_are_mixed() {
     let versions = [3, 3, 4, 3, 4, 1].into_iter().chain(std::iter::repeat(4));
     let mut load = Load::new(1, Order::Key, |number| format!("key-{}", number * number % 1999));
     let lane_rows =
@@ -176,7 +176,7 @@ fn per_key_state_migrates_to_the_paged_format_under_mixed_version_load() {
 
 /// A tenth of the messages wait behind another of their key, and split the runs around them.
 #[test]
-fn message_with_a_random_key_touches_at_most_5_rows() {
+fn message_with_a_random_key_accesses_at_most_5_storage_rows_on_average() {
     let random =
         |number: u64| format!("key-{}", twox_hash::XxHash3_64::oneshot(&number.to_le_bytes()) % KEYS);
     let (before, now) = (per_keyed_message(1, random), per_keyed_message(FORMAT_VERSION, random));

@@ -66,7 +66,7 @@ fn catch_up(world: &mut World) -> u64 {
 }
 
 #[test]
-fn releasing_many_delayed_keyed_messages_is_spread_over_several_log_entries() {
+fn many_delayed_keyed_messages_due_together_become_ready_over_several_log_entries() {
     let mut world = World { unchecked: true, ..World::new() };
     create(&mut world, keyed(), QueueSettings::default());
     let due_ms = world.clock_ms + 60_000;
@@ -121,7 +121,7 @@ fn messages_due_at_once_become_ready_in_order() {
 }
 
 #[test]
-fn expiry_in_many_subscriptions_is_spread_over_several_entries() {
+fn message_expiry_in_many_subscriptions_is_spread_over_several_log_entries() {
     let mut world = World { unchecked: true, ..World::new() };
     create(&mut world, keyed(), QueueSettings { ttl_ms: 5000, ..QueueSettings::default() });
     for number in 0..8 {

@@ -209,7 +209,7 @@ const TRACES: [u64; 2] = [0, 64 * 1024];
 
 #[test]
 #[ignore = "full tier: slow; `bounded` and `bounded_wide` guard P12 in CI"]
-fn no_operation_touches_more_rows_than_the_entry_limit() {
+fn every_operation_stays_within_the_row_access_limit_per_log_entry() {
     let (mut most, mut op) = (0, String::new());
     apply_all(TRACES[1], untimed, |name, rows, _| {
         if name != "a tick after it" {
@@ -226,7 +226,7 @@ fn no_operation_touches_more_rows_than_the_entry_limit() {
 const ON_PARTITIONS: [&str; 3] = ["PartitionQueue", "Relay", "TrimRelayed"];
 
 #[test]
-fn no_operation_on_partitions_touches_more_rows_than_the_entry_limit() {
+fn partition_operations_stay_within_the_row_access_limit_per_log_entry() {
     let mut met = BTreeSet::new();
     crate::partitions::largest::apply_all(|name, op, rows| {
         println!("{name}: {rows} rows");
@@ -239,7 +239,7 @@ fn no_operation_on_partitions_touches_more_rows_than_the_entry_limit() {
 const ON_LOGS: [&str; 5] = ["CreateLog", "UpdateLog", "Append", "Mark", "TrimLog"];
 
 #[test]
-fn no_operation_on_logs_touches_more_rows_than_the_entry_limit() {
+fn kafka_style_log_operations_stay_within_the_row_access_limit_per_raft_entry() {
     let mut met = BTreeSet::new();
     crate::logs::apply_largest(|op, rows| {
         assert!(rows <= ROWS_MAX, "{op}: {rows} rows");

@@ -380,7 +380,7 @@ fn apply_all(worlds: &Worlds, clock: Clock, mut each: impl FnMut(&str, bool, (u6
 }
 
 #[test]
-fn no_entry_touches_more_rows_than_the_limit_at_maximum_fan_out() {
+fn log_entries_stay_within_the_row_access_limit_at_maximum_fan_out() {
     let mut too_many = Vec::new();
     apply_all(&Worlds::new(Traced(true)), untimed, |name, is_tick, (rows, most), _| {
         let what = format!("{name}{}: {rows} rows", if is_tick { ", a tick" } else { "" });

@@ -149,7 +149,7 @@ fn namespace_deletion_is_cancelled_if_its_shard_concurrently_creates_a_queue() {
 }
 
 #[test]
-fn data_shard_rejects_stale_or_duplicate_metadata_updates_and_local_user_changes() {
+fn data_shard_accepts_only_new_metadata_updates_from_the_metadata_shard() {
     let (mut first, mut one) = (owner(), Both::default());
     first.set_user("ada", true);
     let old = steps(&first, &one, 1).remove(0);
@@ -175,7 +175,7 @@ fn large_cluster_metadata_is_copied_to_a_shard_in_bounded_steps() {
 }
 
 #[test]
-fn recovered_shard_0_adopts_newer_metadata_from_a_data_shard_and_skips_possibly_used_ids() {
+fn metadata_shard_adopts_newer_metadata_from_a_data_shard_after_data_loss() {
     let (mut lost, mut survivor, mut one) = (owner(), owner(), Both::default());
     lost.set_user("ada", true);
     lost.run(place("shop", 1));
@@ -200,7 +200,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn data_shard_metadata_matches_shard_0_after_random_changes_are_synced(changes in prop::collection::vec((0..9u8, 0..3usize), 0..60)) {
+    fn data_shards_match_the_metadata_shard_after_random_changes_are_synced(changes in prop::collection::vec((0..9u8, 0..3usize), 0..60)) {
         let (mut first, mut shards) = (owner(), [Both::default(), Both::default()]);
         for (kind, nth) in changes {
             let (name, shard) = (["a", "b", "c"][nth], nth % 2);

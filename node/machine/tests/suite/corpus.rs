@@ -32,7 +32,7 @@ fn fuzz_corpus_entries_preserve_invariants() {
 
 /// `held-by-nobody` had a tick look at the same row for ever.
 #[test]
-fn corrupt_corpus_rows_return_an_error() {
+fn applying_a_log_entry_to_corrupt_snapshots_from_the_fuzz_corpus_does_not_panic() {
     let inputs = inputs("snapshot");
     assert!(inputs.len() > 1);
     for input in inputs {

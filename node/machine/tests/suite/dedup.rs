@@ -66,7 +66,7 @@ fn deduplication_records_are_kept_until_the_producer_acknowledges_them() {
 }
 
 #[test]
-fn reopening_a_session_fences_the_old_producer_and_returns_its_sequence() {
+fn reopening_a_session_fences_the_old_producer() {
     let (mut world, old) = world();
     assert_eq!(send(&mut world, old, 1, &["a"]), published(&[(1, 1)], 0));
     let opened = world.open("billing");

@@ -8,7 +8,7 @@ use quorate_machine::read::{held, lease_messages, lease_part};
 /// A stream that registers and then looks at the state must learn of every lease exactly once: from the look,
 /// or from the news of a later entry.
 #[test]
-fn lease_tokens_tell_a_new_consumer_stream_which_leases_it_has_already_seen() {
+fn lease_tokens_distinguish_a_consumers_existing_leases_from_those_granted_later() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a", "b", "c"]);
     let session = world.attach(1, 3);
@@ -35,7 +35,7 @@ fn lease_tokens_tell_a_new_consumer_stream_which_leases_it_has_already_seen() {
 }
 
 #[test]
-fn reading_leased_messages_with_a_byte_limit_eventually_returns_them_all() {
+fn reading_leased_messages_in_byte_limited_pages_returns_every_message() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["aaaaaaaaaa", "b", "c"]);
     world.publish(&["dddd", "e"]);
@@ -72,7 +72,7 @@ fn reading_leased_messages_with_a_byte_limit_eventually_returns_them_all() {
 }
 
 #[test]
-fn reading_a_lease_skips_deleted_messages() {
+fn reading_leased_messages_skips_deleted_ones() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a"]);
     world.publish(&["b"]);

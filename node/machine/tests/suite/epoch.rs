@@ -23,7 +23,7 @@ fn put(world: &mut World) -> u64 {
 }
 
 #[test]
-fn counters_skip_values_that_may_have_been_issued_before_data_loss() {
+fn positions_tokens_and_versions_are_not_reused_after_data_loss() {
     for order in [Order::None, Order::Key, Order::Total] {
         let mut world = World::with_queue(order);
         world.publish(&["a", "b", "c"]);
@@ -81,7 +81,7 @@ fn skipped_positions_do_not_count_towards_queue_limits() {
 }
 
 #[test]
-fn counters_never_go_back_after_data_loss_even_if_the_clock_is_behind() {
+fn id_counters_never_decrease_after_data_loss_even_if_the_clock_is_behind() {
     let mut world = World::with_queue(Order::None);
     let next =
         |world: &World, wall_ms| read::numbers_after_loss(&world.store, wall_ms).expect("it can be read");

@@ -121,7 +121,7 @@ fn format_version_4_entries_reject_exchange_features() {
 }
 
 #[test]
-fn cycle_of_forward_rule_and_dead_letter_exchange_terminates() {
+fn expired_message_does_not_loop_between_queues_that_dead_letter_to_each_other() {
     let brief =
         |name| CreateQueue { queue: QueueSettings { ttl_ms: 1, ..QueueSettings::default() }, ..queue(name) };
     let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some("back".into()) });
@@ -215,7 +215,7 @@ fn format_version_5_entries_reject_version_6_features() {
 }
 
 #[test]
-fn unbinding_with_labels_also_removes_a_binding_that_version_5_stored_without_them() {
+fn unbinding_with_labels_also_removes_an_unlabelled_binding_from_format_version_5() {
     let labelled = |remove| {
         let binding = Binding { labels: vec![Label::default()], ..binding("amq.direct", "a", "") };
         Op::Bind(Bind { binding, remove, ..Bind::default() })

@@ -70,7 +70,7 @@ fn length(world: &World, queue: &str) -> u64 {
 }
 
 #[test]
-fn maximum_fan_out_of_a_maximum_size_body_runs_in_bounded_steps_and_stores_it_once() {
+fn largest_message_body_at_maximum_fan_out_reaches_every_queue_and_is_stored_once() {
     let (world, body) = (&mut world(FAN_OUT_MAX), "x".repeat(BODY_BYTES_MAX));
     let refused = world.entry(bound("one more").into()).pop();
     assert!(matches!(refused, Some(Err(Refusal::LimitReached { limit: FAN_OUT_MAX, .. }))), "{refused:?}");
@@ -93,7 +93,7 @@ fn small_fan_out_completes_within_a_single_log_entry() {
 }
 
 #[test]
-fn queue_that_was_full_during_a_large_fan_out_rejects_publishes_until_it_has_caught_up() {
+fn queue_rejects_publishes_while_messages_from_an_earlier_fan_out_are_pending() {
     let world = &mut world(TRANSACTION_REACH_MAX);
     world.entry(vec![target("z", 1), bind("amq.fanout", "z", "")]);
     let done = sent(world, &["a", "b", "c"]);
@@ -125,7 +125,7 @@ fn body_shared_by_several_queues_is_freed_when_the_last_of_them_is_deleted() {
 }
 
 #[test]
-fn exchange_publishes_are_postponed_once_a_namespace_uses_up_its_work_budget_for_the_entry() {
+fn exchange_publishes_are_postponed_once_a_log_entrys_work_budget_is_spent() {
     let world = &mut world(TRANSACTION_REACH_MAX);
     let plain = Op::Publish(publish("q0", (0, 0), 0, &["x"]));
     let mut replies = world.entry(vec![send("amq.fanout", &["a"]); 40].into_iter().chain([plain]).collect());

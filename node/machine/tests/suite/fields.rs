@@ -112,7 +112,7 @@ fn fields_of_each_format_version_match_the_recorded_list() {
 }
 
 #[test]
-fn detects_new_fields_operations_and_enum_values() {
+fn source_scanner_finds_protobuf_fields_and_enum_values() {
     let source = "pub struct A {\n    /// Says.\n    #[prost(uint32, tag = \"1\")]\n    pub b: u32,\n}\npub enum C {\n    D = 1,\n}\n";
     let found: Vec<String> = fields(source).into_iter().collect();
     assert_eq!(found, ["A #[prost(uint32, tag = \"1\")] pub b: u32,", "C D = 1,"]);

@@ -64,7 +64,7 @@ fn park(world: &mut World, got: Got, reason: &str) {
 }
 
 #[test]
-fn dead_letter_is_forwarded_in_the_same_log_entry_and_records_its_cause() {
+fn dead_letter_is_forwarded_immediately_with_its_cause_in_headers() {
     let queue = QueueSettings { max_length: 3, on_full: OnFull::DropOldest.into(), ..Default::default() };
     let mut world = world(queue, QueueSettings::default());
     world.publish(&["a", "b"]);
@@ -108,7 +108,7 @@ fn dead_letter_is_forwarded_in_the_same_log_entry_and_records_its_cause() {
 }
 
 #[test]
-fn forwarded_copy_is_due_immediately_and_keeps_its_metadata() {
+fn forwarded_message_keeps_its_metadata_except_id_delay_and_ttl() {
     let mut world = world(QueueSettings::default(), QueueSettings::default());
     let message = Message {
         id: "order 7".into(),
@@ -208,7 +208,7 @@ fn a_refused_transaction_forwards_nothing() {
 /// Big messages that expire together: none of their entries copies more than it may, the bodies stay until
 /// they were copied, though nobody needs them, and nothing is left of them afterwards.
 #[test]
-fn forwarding_over_the_work_budget_continues_in_order_in_later_entries() {
+fn forwarding_many_large_messages_is_spread_over_several_log_entries_in_order() {
     let mut world = world(QueueSettings { ttl_ms: 50, ..QueueSettings::default() }, QueueSettings::default());
     let body = "x".repeat(1 << 20);
     for _ in 0..20 {

@@ -175,7 +175,7 @@ fn transacted() -> Transact {
 }
 
 #[test]
-fn valid_fixtures_cover_every_operation() {
+fn valid_sample_commands_cover_every_operation() {
     crate::common::op_names::assert_every(valid(), "add one that finds what it names to `valid` here");
 }
 
@@ -322,7 +322,7 @@ fn a_refused_command_changes_no_row() {
 /// A state says the same whether it is asked or told; what would be carried out, or is a repeat, is not
 /// refused beforehand.
 #[test]
-fn command_rejected_by_the_check_before_proposal_gets_the_same_error_if_applied() {
+fn precheck_rejects_a_command_with_the_same_error_as_applying_it() {
     let mut foreseen = 0;
     let strange = [
         Op::Purge(Purge { namespace: String::new(), name: "nowhere".into() }),
@@ -343,7 +343,7 @@ fn command_rejected_by_the_check_before_proposal_gets_the_same_error_if_applied(
 }
 
 #[test]
-fn check_before_proposal_rejects_publishes_to_a_full_queue_except_duplicates() {
+fn precheck_rejects_a_publish_to_a_full_queue_unless_it_is_a_duplicate() {
     let mut world = World::new();
     let queue = QueueSettings { max_length: 2, ..QueueSettings::default() };
     world
@@ -395,7 +395,7 @@ proptest! {
 
     /// Any numbers in the fields of commands that name real things.
     #[test]
-    fn random_fields_do_not_panic(
+    fn commands_with_random_field_values_do_not_panic(
         seqs in any::<[u64; 2]>(),
         lengths in prop::collection::vec(any::<u32>(), 0..4),
         ranges in prop::collection::vec(any::<(u64, u32, u64, i32, u64)>(), 0..5),

@@ -82,7 +82,7 @@ impl Watched {
 }
 
 #[test]
-fn first_acks_follow_publish_order_for_every_key() {
+fn messages_with_the_same_key_are_acked_in_publish_order_despite_consumer_failures() {
     let mut world = World::new();
     world.unchecked = true;
     let settings = Settings {

@@ -75,7 +75,7 @@ fn tenant_at_its_concurrency_limit_keeps_its_order_and_does_not_delay_others() {
 }
 
 #[test]
-fn backlog_of_a_throttled_tenant_is_not_rescanned_for_other_tenants_deliveries() {
+fn delivery_cost_does_not_grow_with_the_backlog_of_another_throttled_tenant() {
     let rows_of_next = |backlog: usize| {
         let options = per_tenant(SubOptions { max_concurrency: 1, ..SubOptions::default() });
         let mut world = limited(options, &"a".repeat(backlog));

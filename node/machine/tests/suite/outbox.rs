@@ -136,7 +136,7 @@ fn dead_letters_for_a_deleted_queue_arrive_once_it_is_recreated() {
 }
 
 #[test]
-fn queue_with_pending_dead_letters_is_not_auto_deleted_expired_or_deleted_as_empty() {
+fn unused_queue_is_not_deleted_while_it_has_pending_dead_letters() {
     for (auto_delete, expires_ms) in [(true, 0), (false, 100)] {
         let Op::DeclareQueue(mut jobs) = declare("jobs", "late", &[]) else { unreachable!() };
         (jobs.options.auto_delete, jobs.options.expires_ms) = (auto_delete, expires_ms);
@@ -202,7 +202,7 @@ fn one_full_queue_in_a_fan_out_neither_delays_nor_duplicates_dead_letters_for_th
 }
 
 #[test]
-fn forwarding_rule_of_a_deleted_user_resumes_when_another_user_sets_it_again() {
+fn forwarding_resumes_when_another_user_recreates_a_deleted_users_rule() {
     let update = |forward| Op::UpdateSub(UpdateSub { queue: "jobs".into(), forward, ..UpdateSub::default() });
     let mut both = Both::with([target("dead", 9)]);
     ["old", "new"].into_iter().for_each(|name| both.set_user(name, true));
@@ -217,7 +217,7 @@ fn forwarding_rule_of_a_deleted_user_resumes_when_another_user_sets_it_again() {
 }
 
 #[test]
-fn dead_lettering_stopped_by_revoked_permissions_resumes_when_another_user_redeclares_it() {
+fn dead_lettering_resumes_when_an_authorized_user_redeclares_the_queue_or_binding() {
     for (again, warning) in [
         (declare("jobs", "amq.fanout", &[AMQP]), ("jobs", Warning::DeadLetterStopped("amq.fanout".into()))),
         (bind("amq.fanout", "dead", ""), ("dead", Warning::BindingStopped("amq.fanout".into()))),
@@ -239,7 +239,7 @@ fn dead_lettering_stopped_by_revoked_permissions_resumes_when_another_user_redec
 }
 
 #[test]
-fn bindings_of_a_deleted_user_run_with_the_permissions_of_the_admin_who_deleted_that_user() {
+fn admin_who_deletes_a_user_becomes_the_owner_of_that_users_bindings() {
     let raise = quorate_machine::command::RaiseVersion { to: quorate_machine::FORMAT_VERSION };
     let mut both = Both::with([Op::RaiseVersion(raise), target("dead", 9)]);
     ["app", "first", "second", "root"].into_iter().for_each(|name| both.set_user(name, true));
@@ -319,7 +319,7 @@ fn deleting_a_queue_forwards_pending_dead_letters_that_fit_the_target_and_drops_
 }
 
 #[test]
-fn pending_dead_letters_of_a_deleted_users_rule_do_not_follow_a_new_rule_to_another_queue() {
+fn retargeting_a_deleted_users_forwarding_rule_does_not_redirect_pending_dead_letters() {
     let mut both = Both::with([target("dead", 9), target("other", 9)]);
     ["new", "old"].into_iter().for_each(|name| both.set_user(name, true));
     both.run_as("old", with_rule());

@@ -77,7 +77,7 @@ fn unroutable_dead_letters_keep_their_order_and_do_not_delay_routable_ones() {
 }
 
 #[test]
-fn pending_dead_letters_keep_their_order_when_a_new_binding_matches_on_a_different_header() {
+fn new_header_binding_receives_matching_pending_dead_letters_in_order() {
     let mut both = Both::with([target("lower", 9), target("pay", 9), jobs("amq.headers", &[])]);
     both.run(by_header("lower"));
     let send = |both: &mut Both, case, kind, body| {
@@ -127,7 +127,7 @@ fn dead_letters_with_different_keys_keep_their_order_while_the_exchange_has_no_b
 }
 
 #[test]
-fn at_most_once_dead_letters_that_waited_for_their_exchange_also_wait_for_their_binding() {
+fn at_most_once_dead_letters_older_than_their_exchange_are_kept_until_a_binding_matches() {
     let mut both = Both::with([target("lower", 9), target("upper", 9), jobs("late", &[AMQP])]);
     letters(&mut both, KEY, "AaBC");
     both.run(exchange("late", ExchangeKind::Direct, ""));

@@ -164,7 +164,7 @@ fn subject_route_works_only_while_its_owner_may_consume_the_subject() {
 }
 
 #[test]
-fn client_supplied_forwarding_headers_are_not_treated_as_history_since_format_2() {
+fn client_supplied_forwarding_headers_do_not_trigger_loop_detection_since_format_2() {
     for version in [1, 2] {
         let mut both = Both::new(version);
         both.run(Op::CreateQueue(plain("dead"))).expect("a queue");

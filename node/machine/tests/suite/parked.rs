@@ -55,7 +55,7 @@ fn redrive_never_exceeds_its_rate() {
 }
 
 #[test]
-fn discard_job_ignores_messages_published_after_it_started() {
+fn job_discarding_parked_messages_skips_those_published_after_it_started() {
     let mut world = parked(&["a", "b"]);
     assert_eq!(unpark(&mut world, Action::Discard, 1), (1, 1));
     world.publish(&["later"]);

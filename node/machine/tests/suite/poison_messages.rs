@@ -110,7 +110,7 @@ fn only_the_message_that_crashes_consumers_is_parked() {
 }
 
 #[test]
-fn explicit_retry_clears_poison_message_suspicion() {
+fn explicitly_retried_message_is_not_parked_as_poison_when_its_consumer_then_crashes() {
     let mut world = world(Order::None, 0);
     for name in 1..=DEATHS_DEFAULT - 1 {
         let worker = attached(&mut world, name as u8, 1);

@@ -80,7 +80,7 @@ fn queue_byte_limit_counts_only_message_bodies() {
 }
 
 #[test]
-fn single_active_consumer_keeps_other_leases_on_requeue_and_fails_over_on_disconnect() {
+fn single_active_consumer_gets_all_deliveries_until_it_disconnects() {
     let world =
         &mut world(QueueSettings::default(), QueueOptions { single_active: true, ..QueueOptions::default() });
     let (first, second) = (world.attach(1, 3), world.attach(2, 9));
@@ -106,7 +106,7 @@ fn low_priority_consumer_gets_messages_only_when_the_others_reach_their_prefetch
 }
 
 #[test]
-fn rejected_message_is_deleted_instead_of_parked_only_if_the_consumer_opted_to_discard() {
+fn consumer_discard_option_deletes_rejected_messages_instead_of_parking_them() {
     for (discards, left) in [(true, 0), (false, 1)] {
         let world = &mut world(QueueSettings::default(), QueueOptions::default());
         attach(world, 1, 1, (0, discards));

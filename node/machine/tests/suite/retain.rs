@@ -227,7 +227,7 @@ fn paged_read_makes_progress_through_messages_superseded_by_key_compaction() {
 }
 
 #[test]
-fn deleting_a_queue_removes_its_deadlines() {
+fn deleting_a_queue_cancels_its_retention_timer() {
     let mut world = create(Retain { for_ms: 5_000, until_done: true, ..NONE });
     world.publish(&["a"]);
     assert_eq!(world.last.as_ref().and_then(|last| last.next_deadline_ms), Some(world.clock_ms + 5_000));
@@ -274,7 +274,7 @@ fn retention_evicts_messages_that_a_new_subscription_has_not_scanned_yet() {
 }
 
 #[test]
-fn age_limit_can_evict_the_whole_backlog_while_a_new_subscription_scans_it() {
+fn age_limit_can_evict_all_messages_while_a_new_subscription_is_catching_up() {
     let mut world = create(Retain { for_ms: 1_000, ..NONE });
     for _ in 0..3 {
         world.publish(&vec!["m"; 500]);
@@ -288,7 +288,7 @@ fn age_limit_can_evict_the_whole_backlog_while_a_new_subscription_scans_it() {
 }
 
 #[test]
-fn subscription_skips_messages_superseded_before_it_scans_them() {
+fn new_subscription_skips_messages_compacted_away_while_it_is_catching_up() {
     for until_done in [false, true] {
         let mut world = create(Retain { latest_per_key: true, until_done, ..NONE });
         let keys = |from: u64, to: u64| (from..to).map(|key| key.to_string()).collect::<Vec<_>>();

@@ -36,7 +36,7 @@ fn stale_lease_token_is_rejected() {
 }
 
 #[test]
-fn each_message_in_a_range_is_validated_separately() {
+fn acking_a_range_validates_the_lease_of_each_message_separately() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a", "b", "c", "d", "e"]);
     let session = world.attach(1, 4);
@@ -178,7 +178,7 @@ fn a_resumed_session_gets_its_leases_again_with_the_same_tokens() {
 }
 
 #[test]
-fn deliveries_within_an_entry_are_coalesced() {
+fn messages_published_in_one_log_entry_are_delivered_under_one_lease() {
     let mut world = World::with_queue(Order::None);
     world.attach(1, 100);
     let one = || Op::Publish(publish("jobs", (0, 0), 0, &["x"]));

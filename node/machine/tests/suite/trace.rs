@@ -128,7 +128,7 @@ fn message_traces_are_removed_after_disabling_tracing_or_deleting_the_queue() {
 
 /// An entry that writes much, and may do little, removes a part of what is too much by then.
 #[test]
-fn trace_eviction_too_large_for_one_log_entry_continues_in_later_ones() {
+fn evicting_many_trace_events_is_spread_over_several_log_entries() {
     let mut world = World { unchecked: true, rows_max: Some(1), ..World::new() };
     world.one(queue(TRACE_BYTES_MIN)).expect("lawful");
     for _ in 0..4000 {

@@ -98,7 +98,7 @@ fn entry_starts_with_its_format_version() {
 }
 
 #[test]
-fn write_version_is_the_active_version_capped_at_the_supported_one() {
+fn node_writes_the_active_format_version_capped_at_the_highest_it_supports() {
     assert_eq!((NEXT.write(1), NEXT.write(2), NEXT.write(9)), (1, 2, 2));
     assert!(NEXT.read(2) && !NEXT.read(3) && !OLD.read(2) && !OLD.read(0));
     assert_eq!(Versions::OWN.highest(), FORMAT_VERSION);

@@ -200,7 +200,7 @@ mod tests {
     /// S1 leads again, in term 4, commits X by an entry of its own behind it, and sends S5 a snapshot that
     /// ends at X. S5 has Y, whose term is higher and whose index is the same, and must not say that it has X.
     #[tokio::test]
-    async fn entry_with_the_snapshots_index_but_a_later_term_does_not_cover_the_snapshot() {
+    async fn snapshot_is_still_needed_if_the_log_has_a_later_term_at_the_snapshot_index() {
         let (x, y) = (id(2, 7), id(3, 7));
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (_log, s5) = log(dir.path(), &vote(4, 1), &[1, 1, 1, 1, 1, 1, 1, y.term]).await;

@@ -47,7 +47,7 @@ async fn leader_with_a_stalled_log_transfers_leadership() {
 
 /// P8: writes wait for a log that takes no more, so they do not wait until it counts as stalled.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_with_a_blocked_log_transfers_leadership_immediately() {
+async fn leader_with_a_full_log_write_queue_transfers_leadership_before_the_stall_timeout() {
     let log_stall_after = Duration::from_secs(4);
     let nodes = cluster(quorate_raft::Settings { log_stall_after, ..settings() }).await;
     let old = leader(&nodes).await;

@@ -117,7 +117,7 @@ fn unresponsive_node_keeps_its_replicas_until_it_is_declared_lost() {
 }
 
 #[test]
-fn without_a_spare_node_a_leaving_node_loses_its_replicas_but_a_lost_node_keeps_them() {
+fn replica_count_shrinks_for_a_leaving_node_but_not_a_lost_one_if_there_is_no_spare() {
     let mut cluster = Cluster::new(3, 0, 3, 2);
     cluster.set("n02", NodeView { is_lost: true, ..NodeView::default() });
     assert_eq!(cluster.settle(), []);

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_get_the_unreserved_file_descriptors() {
+    fn client_connection_limit_is_capped_by_the_unreserved_file_descriptors() {
         assert_eq!(for_clients(4096, 1024, 1), 1024 - RESERVED as usize);
         assert_eq!(for_clients(4096, 1 << 20, 3), 4096);
         assert_eq!(for_clients(4096, 100, 1), 1);

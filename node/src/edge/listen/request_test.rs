@@ -63,7 +63,7 @@ fn free_bytes(budgets: &HalfRead) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn partial_message_reserves_its_full_length_until_complete_or_dropped() {
+async fn partly_received_message_reserves_memory_for_its_full_length_until_complete_or_dropped() {
     let budgets = budgets();
     let all = free_bytes(&budgets);
     let (first, second) = (message(LONG), message(100));
@@ -121,7 +121,7 @@ async fn waiting_for_memory_budget_times_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_one_message_per_connection_waits_for_budget() {
+async fn only_one_message_per_connection_may_wait_for_the_memory_budget() {
     let budgets = HalfRead::new(LONG, LONG, SendBudget::default(), |_| {});
     let half = || vec![message(LONG)[..99].to_vec()];
     let mut first = gathered(half(), &budgets);

@@ -40,7 +40,7 @@ fn issuer(keys: Keys) -> Issuer {
 }
 
 #[test]
-fn token_is_declared_invalid_only_after_refreshing_the_keys() {
+fn jwt_with_an_unknown_key_id_is_declared_invalid_only_after_refetching_signing_keys() {
     let ((_, old), (key, new)) = (key("a"), key("b"));
     let jwt = Jwt::new(Issuer { user_claim: "email".into(), ..issuer(Keys::Url("https://sso".into())) });
     let jwt = jwt.expect("no file");

@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn password_is_verified_and_cached_per_user_revision() {
+    async fn successful_password_check_is_cached_until_the_user_is_modified() {
         let passwords = Passwords::new(Arc::new(Threads), || [9; 16]);
         let (right, wrong) = (Secret::new("correct horse".into()), Secret::new("correct house".into()));
         let Ok(hash) = passwords.hash(right.clone()).await else { panic!("nobody waits") };

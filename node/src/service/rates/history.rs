@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn total_rate_counts_each_publish_once() {
+    fn total_publish_rate_counts_a_message_once_across_subscriptions() {
         let mut history = History::default();
         history.add(1000, &[counters("q", "a", [100, 50, 0]), counters("q", "b", [100, 0, 0])]);
         history.add(3000, &[counters("q", "a", [120, 60, 2]), counters("q", "b", [120, 4, 0])]);

@@ -227,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn schedule_that_skips_missed_times_still_fires_if_at_most_a_minute_late() {
+    fn schedule_set_to_skip_missed_runs_still_fires_up_to_a_minute_late() {
         const HOUR_MS: u64 = 3_600_000;
         let hourly = Timetable::parse("0 * * * *", "").expect("a timetable");
         let row = Row { skip_missed: true, next_ms: 8 * HOUR_MS, ..Row::default() };

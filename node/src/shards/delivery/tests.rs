@@ -48,7 +48,7 @@ fn session_times_out_if_its_stream_never_opens() {
 }
 
 #[test]
-fn consumer_stream_stays_open_if_its_own_attach_event_arrives_late() {
+fn consumer_stream_opened_before_its_session_is_registered_stays_open() {
     let hub = Hub::default();
     let mut stream = hub.open(1, 1, TIMEOUT);
     hub.tell(attached(1, 1), true);
@@ -58,7 +58,7 @@ fn consumer_stream_stays_open_if_its_own_attach_event_arrives_late() {
 }
 
 #[test]
-fn stream_of_a_newer_consumer_attach_replaces_the_older_stream_but_not_vice_versa() {
+fn only_the_stream_of_a_consumers_newest_generation_stays_open() {
     let hub = Hub::default();
     let mut first = hub.open(1, 1, TIMEOUT);
     hub.tell(attached(1, 2), true);

@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn first_leaders_clock_jumps_to_the_majority_time_only_when_a_new_voter_reports() {
+    fn initial_leader_adopts_the_majority_time_only_when_a_voter_first_reports_its_clock() {
         let mut leader_clock = LeaderClock::default();
         let mut with = |wall_ms, unheard| {
             leader_clock.time_ms(Some(1), THEN + 365 * DAY, || AgreedTime { wall_ms, unheard }, s(1))
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn slew_does_not_depend_on_call_frequency() {
+    fn clock_slew_rate_does_not_depend_on_how_often_the_clock_is_read() {
         let mut leader_clock = follower();
         leader_clock.now_ms(Some(2), THEN + HOUR, s(10));
         for micros in 1..=1_000_000 {
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn leader_clock_advances_when_an_earlier_terms_entry_has_a_later_timestamp() {
+    fn leader_clock_jumps_forward_to_a_future_timestamp_written_by_a_previous_leader() {
         let mut leader_clock = follower();
         assert_eq!(leader_clock.now_ms(Some(2), THEN, s(10)), THEN);
         leader_clock.see(Seen { stamp_ms: THEN + 5000, term: 1 }, 2, s(11));
@@ -460,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn delayed_timestamp_does_not_set_time_back() {
+    fn entry_applied_late_does_not_set_cluster_time_back_to_its_timestamp() {
         let mut leader_clock = follower();
         // Made after a second, applied after five: its leader was cut off, and somebody else led in between.
         leader_clock.see(Seen { stamp_ms: THEN + 1000, term: 1 }, 1, s(15));

@@ -54,7 +54,7 @@ async fn fill(log: &ShardLog, mut next: u64) -> u64 {
 }
 
 #[test]
-fn log_waits_on_a_full_volume_and_reuses_purged_space() {
+fn append_on_a_full_disk_waits_until_space_is_freed_or_the_log_is_purged() {
     runtime().block_on(async {
         let (tmp, volume) = (tempfile::tempdir().unwrap(), Small::default());
         volume.0.store(1 << 40, Ordering::Relaxed);
@@ -118,7 +118,7 @@ async fn sizes_after_purges(volume_bytes: u64) -> Vec<u64> {
 }
 
 #[test]
-fn total_log_file_size_is_stable_after_the_first_purge_if_the_disk_has_ample_space() {
+fn log_disk_usage_stays_constant_across_purges_when_free_space_is_ample() {
     runtime().block_on(async {
         assert_eq!(sizes_after_purges(1 << 40).await, [20; 5]);
         assert!(sizes_after_purges(8 * MIB).await[0] < 20);
@@ -153,7 +153,7 @@ fn closing_a_log_that_waits_for_space_is_not_a_failure() {
 }
 
 #[test]
-fn pending_writes_count_against_volume_and_quota() {
+fn pending_writes_count_against_free_disk_space_and_the_log_size_limit() {
     runtime().block_on(async {
         let (tmp, volume) = (tempfile::tempdir().unwrap(), Small::default());
         volume.0.store(100 * MIB, Ordering::Relaxed);

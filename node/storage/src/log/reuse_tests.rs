@@ -118,7 +118,7 @@ fn small_free_segments_are_replaced_by_a_larger_segment_to_fit_a_large_batch() {
 }
 
 #[test]
-fn large_batches_share_a_segment_given_ample_space() {
+fn large_batches_share_a_segment_when_disk_space_is_plentiful() {
     const LONG: u64 = 9 << 20;
     for (max_bytes, batches) in [(ALL, 4), (20 * LONG, 1)] {
         let tmp = tempfile::tempdir().unwrap();
@@ -184,7 +184,7 @@ fn descriptors_in(dir: &Path) -> usize {
 }
 
 #[test]
-fn a_long_log_is_written_reopened_and_read_with_few_descriptors() {
+fn log_with_many_segments_keeps_a_bounded_number_of_files_open() {
     let tmp = tempfile::tempdir().unwrap();
     let count = 3 * OPEN_SEGMENTS_MAX as u64;
     let write = async |log: &ShardLog| {
@@ -206,7 +206,7 @@ fn a_long_log_is_written_reopened_and_read_with_few_descriptors() {
 }
 
 #[test]
-fn segment_with_a_closed_descriptor_is_readable_after_removal_but_not_replacement() {
+fn closed_segment_stays_readable_after_removal_but_not_if_its_file_is_replaced() {
     let (tmp, open) = (tempfile::tempdir().unwrap(), OpenFiles::default());
     let create = |number| segment::Segment::create(tmp.path(), number, BLOCK, &open).unwrap();
     let segments: Vec<_> = (0..3 + OPEN_SEGMENTS_MAX as u64).map(create).collect();

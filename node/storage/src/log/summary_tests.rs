@@ -75,7 +75,7 @@ fn full_segment_is_scanned_only_if_it_has_no_summary() {
 
 /// Three segments and a part of the fourth. Only the second and the third have summaries on both sides.
 #[test]
-fn startup_skips_verifying_a_segment_only_if_its_summary_and_the_previous_one_agree() {
+fn startup_skips_batch_checksums_in_segments_with_consistent_summaries() {
     let tmp = tempfile::tempdir().unwrap();
     runtime().block_on(write(tmp.path(), 0..50));
     let all = read(tmp.path()).unwrap();
@@ -177,7 +177,7 @@ fn startup_scans_only_the_log_batches_that_are_not_indexed_yet() {
 
 /// The disk kept the summary, and lost batches that it lists.
 #[test]
-fn partial_segment_index_is_ignored_if_no_batch_follows_it() {
+fn segment_summary_that_lists_lost_batches_is_ignored() {
     let tmp = tempfile::tempdir().unwrap();
     write_long(tmp.path(), 0..20);
     let path = tmp.path().join("log/segment-1");

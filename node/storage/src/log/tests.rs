@@ -217,7 +217,7 @@ fn append_with_an_index_gap_is_rejected_without_effect() {
 }
 
 #[test]
-fn purge_by_size_retains_about_the_requested_bytes() {
+fn size_based_purge_retains_the_requested_bytes_rounded_up_to_whole_entries() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());

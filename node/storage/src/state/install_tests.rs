@@ -121,7 +121,7 @@ fn snapshot_install_is_atomic_across_crashes() {
 }
 
 #[test]
-fn repeated_installs_do_not_affect_an_outgoing_snapshot() {
+fn outgoing_snapshot_is_unaffected_by_snapshots_installed_meanwhile() {
     runtime().block_on(async {
         let (from, to) = (Node::of(30), Node::of(3));
         let mut sent = to.state.snapshot().await.unwrap();
@@ -191,7 +191,7 @@ fn incoming_snapshot_is_rejected_while_another_snapshot_awaits_installation() {
 }
 
 #[test]
-fn finishing_a_snapshot_install_reports_errors_from_unawaited_writes() {
+fn finishing_an_incoming_snapshot_reports_earlier_background_write_errors() {
     runtime().block_on(async {
         let (from, to) = (Node::of(300), Node::new(3, StateOptions::default(), &runner(false)));
         let mut replaced = to.state.install(0).await.unwrap();

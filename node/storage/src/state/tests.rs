@@ -169,7 +169,7 @@ fn delete_writes_a_tombstone_only_if_it_shadows_a_row() {
 }
 
 #[test]
-fn state_over_its_memory_limit_blocks_until_flushed() {
+fn state_writes_wait_for_a_flush_when_the_write_buffers_are_full() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
@@ -268,7 +268,7 @@ fn reading_a_corrupt_row_is_a_fatal_error() {
 }
 
 #[test]
-fn state_older_than_the_purged_log_is_reported_as_corrupt() {
+fn gap_between_the_state_and_the_first_log_entry_is_reported_as_corruption() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
@@ -302,7 +302,7 @@ fn many_small_entries_trigger_a_flush() {
 }
 
 #[test]
-fn full_memory_map_grows_during_reads() {
+fn memory_map_grows_when_full_without_disturbing_an_open_snapshot() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
@@ -420,7 +420,7 @@ fn message_body_stays_in_the_log_until_copied_into_the_state_database() {
 }
 
 #[test]
-fn bodies_that_do_not_fit_the_state_database_stay_in_the_log_without_blocking_flushes() {
+fn message_bodies_stay_in_the_log_while_the_state_database_is_full() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());

@@ -62,7 +62,7 @@ async fn advancing_the_clock_expires_leases() {
 
 /// Time that a test has paused is the test's own.
 #[tokio::test(start_paused = true)]
-async fn cluster_works_with_paused_test_time() {
+async fn test_cluster_works_while_tokio_time_is_paused() {
     let cluster = TestCluster::start().await;
     cluster.advance(DAY).await;
 }

@@ -37,7 +37,7 @@ async fn killed_leader_is_replaced_and_rejoins_with_its_data() {
 }
 
 #[tokio::test]
-async fn killed_single_node_restarts_immediately_and_keeps_the_advanced_test_clock() {
+async fn advanced_test_clock_survives_a_node_restart() {
     let cluster = TestCluster::start().await;
     publish(&cluster.client(), 1).await;
     let (before, day) = (cluster.now(), Duration::from_secs(24 * 3600));
@@ -68,7 +68,7 @@ async fn isolated_leader_is_replaced_and_rejoins_the_quorum_once_the_network_hea
 }
 
 #[tokio::test]
-async fn expired_lease_cannot_be_acknowledged_and_its_message_returns() {
+async fn ack_after_lease_expiry_fails_and_the_message_is_redelivered() {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
     publish(&client, 7).await;

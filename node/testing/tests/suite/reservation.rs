@@ -32,7 +32,7 @@ async fn reserve(job: Job<Order>) -> Handled {
 }
 
 #[tokio::test]
-async fn example_handler_parks_an_order_without_items() {
+async fn example_handler_dead_letters_an_order_without_items() {
     let client = Client::builder().build().unwrap(); // it connects when it is asked for something
     let mut delivery = Delivery::by_hand(Message::new(Order { id: 7, items: 0 }).key("customer-3"));
     delivery.attempt = 2;

@@ -69,7 +69,7 @@ async fn scheduled_message_is_published_once_its_queue_exists() {
 }
 
 #[tokio::test]
-async fn schedule_fires_once_per_due_time_across_leaders_and_stops_on_deletion() {
+async fn schedule_fires_once_per_due_time_across_leader_changes() {
     let cluster = TestCluster::of(3).await;
     let client = cluster.client();
     client.queues().create("q", QueueSettings::default()).await.unwrap();

@@ -1,8 +1,8 @@
 //! Checks that messages get their first delivery in queue order. The `keys` module covers queues ordered by
 //! key.
 //!
-//! Some deliveries never reach a client, but a queue numbers all of them consecutively with lease tokens. So
-//! a delivery may skip at most as many messages as there are missing tokens.
+//! A delivery that is lost on the network makes a message appear skipped. Each delivery has the next lease
+//! token, so a gap in the tokens that clients saw excuses that many skipped messages, and no more.
 
 use std::collections::BTreeSet;
 
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn fifo_check_accepts_redeliveries_and_deliveries_that_no_client_saw() {
+    fn fifo_check_accepts_reordering_explained_by_unobserved_deliveries() {
         let mut story = Story::default();
         story.delivered(5, 3, 3, 1, 3); // 1 and 2 went to somebody who died
         story.delivered(5, 1, 4, 1, 1);

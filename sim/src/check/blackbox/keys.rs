@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn detects_a_later_message_of_a_key_overtaking_a_requeued_message() {
+    fn detects_a_message_overtaking_a_requeued_message_with_the_same_key() {
         for (answer, found) in [(Answer::Done, 1), (Answer::Unknown("…".into()), 0)] {
             let mut story = story();
             story.settled(5, 1, 1, How::Retry(None), answer);
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_of_a_deleted_queue_do_not_block_their_key() {
+    fn messages_of_a_deleted_queue_are_ignored_when_checking_key_order() {
         let mut story = story();
         story.delete();
         story.published(1, 10, 5);

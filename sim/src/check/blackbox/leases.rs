@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn detects_a_lease_token_reset() {
+    fn detects_a_lower_lease_token_on_a_message_published_later() {
         let mut story = Story::default();
         story.published(1, 7, 1);
         let under_way = story.send(1, 8);

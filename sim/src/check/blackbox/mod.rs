@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn accepts_a_recreated_queue_that_continues_its_numbering() {
+    fn accepts_a_recreated_queue_whose_positions_and_lease_tokens_keep_increasing() {
         let mut story = made_again();
         story.published(1, 6, 6);
         story.delivered(6, 6, 7, 1, 6);
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn detects_a_recreated_queue_that_restarts_its_numbering() {
+    fn detects_a_recreated_queue_that_reuses_positions_or_lease_tokens() {
         let mut story = made_again();
         story.published(1, 6, 1);
         let found = story.found(super::check);

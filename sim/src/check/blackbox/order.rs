@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn parked_message_does_not_block_others_until_redriven() {
+    fn dead_lettered_message_may_be_overtaken_until_it_is_redriven() {
         let mut story = story(true);
         story.delivered(6, 4, 5, 1, 4);
         story.parked(2);
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn order_tracking_resets_for_a_new_consumer_session() {
+    fn detects_a_reattached_consumer_skipping_its_earlier_unacked_messages() {
         let mut story = story(true);
         story.did(5, Call::Detach { queue: "q".into() }, Answer::Done);
         story.delivered(5, 4, 5, 1, 4);

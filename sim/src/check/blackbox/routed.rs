@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn reported_last_queue_position_must_include_messages_published_through_exchanges() {
+    fn last_position_in_queue_stats_must_count_messages_routed_by_exchanges() {
         assert_eq!(accepted_last_positions(|| confirmed(&[("q", 1), ("q", 2)])), [2]);
     }
 

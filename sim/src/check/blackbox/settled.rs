@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn detects_an_accepted_stale_token() {
+    fn detects_a_successful_lease_extension_with_a_stale_token() {
         let mut story = story();
         story.settled(5, 1, 1, How::Extend(None), Answer::Done);
         let found = story.found(check);

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn accepts_fully_applied_and_unapplied_transactions() {
+    fn accepts_transactions_applied_entirely_or_not_at_all() {
         for answer in [answered(&[2, 3]), unknown()] {
             let mut story = story(answer);
             story.delivered(6, 2, 2, 1, 8);

@@ -305,7 +305,7 @@ fn detects_a_stale_read() {
 }
 
 #[test]
-fn detects_a_read_that_misses_a_committed_but_unconfirmed_write() {
+fn detects_a_read_that_misses_a_committed_write_whose_response_was_lost() {
     let mut day = day();
     *day.answer_of(6) = Answer::Unknown("…".into());
     if let Answer::Stat(stat) = day.answer_of(7) {

@@ -191,7 +191,7 @@ fn every_operation_has_a_workload() {
 }
 
 #[test]
-fn detects_a_new_rpc_or_operation() {
+fn source_scanner_extracts_rpc_and_operation_names() {
     assert_eq!(rpcs("service S {\n  // rpc.\n  rpc Move(A) returns (B);\n}"), ["rpc Move"]);
     let source =
         "pub enum Op {\n    /// Parks.\n    #[prost(message)]\n    Park(Park),\n    Tick(Tick),\n}\n";

@@ -59,7 +59,7 @@ fn crates_depend_only_on_lower_layers() {
 }
 
 #[test]
-fn dependencies_follow_the_directory_hierarchy() {
+fn crate_dependencies_follow_the_layering_of_the_top_level_directories() {
     let layer =
         |path: &str| ["proto", "client", "node", "tests"].iter().position(|top| path.starts_with(top));
     let manifest = table_of("Cargo.toml");

@@ -9,13 +9,13 @@ use super::client_api;
 use crate::run::root;
 
 #[test]
-fn released_client_api_still_exists() {
+fn client_api_keeps_every_public_item_from_earlier_releases() {
     check::assert_kept("client-api", client_api::lines(&root().join("client/src")));
 }
 
 /// A black-box test holds the page against what a node serves.
 #[test]
-fn released_metrics_still_exist() {
+fn every_metric_and_label_from_earlier_releases_is_still_documented() {
     let page = fs::read_to_string(root().join("docs/metrics.md")).expect("the page");
     let rows = page.lines().filter(|line| line.starts_with("| `quorate_")).map(|row| row.replace('`', ""));
     let lines = rows.flat_map(|row| {

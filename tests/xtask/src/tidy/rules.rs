@@ -114,7 +114,7 @@ fn keeps_borrow_guard(line: &str) -> bool {
 }
 
 #[test]
-fn watch_channel_borrow_guards_are_not_held_while_other_code_runs() {
+fn watch_channel_borrow_guards_are_not_held_across_other_calls() {
     assert!(keeps_borrow_guard("let progress = || (*written().borrow(), backlog());"));
     let mut broken = Vec::new();
     for source in sources().iter().filter(|s| !s.is_test() && !s.path.starts_with("sim/")) {
@@ -143,7 +143,7 @@ fn site_prefix(path: &str) -> String {
 }
 
 #[test]
-fn fault_injection_hooks_have_unique_names_that_match_their_file() {
+fn fault_injection_hook_names_are_unique_and_prefixed_with_their_crate_and_file() {
     let mut seen = BTreeSet::new();
     let mut broken = Vec::new();
     for (path, site) in sites() {
@@ -160,7 +160,7 @@ fn fault_injection_hooks_have_unique_names_that_match_their_file() {
 }
 
 #[test]
-fn every_injected_bug_is_used_and_only_the_simulator_can_enable_it() {
+fn every_injectable_bug_has_a_call_site_and_can_be_enabled_only_by_the_simulator() {
     let text = fs::read_to_string(root().join("proto/points/src/bug.rs")).expect("the list of bugs");
     let listed =
         text.lines().filter_map(|line| line.trim().split_once(" = \"").map(|(name, _)| name.to_owned()));
@@ -189,7 +189,7 @@ fn every_injected_bug_is_used_and_only_the_simulator_can_enable_it() {
 }
 
 #[test]
-fn every_select_is_biased() {
+fn every_select_macro_uses_biased_polling_for_determinism() {
     let mut broken = Vec::new();
     for source in sources() {
         let lines: Vec<&str> = source.text.lines().collect();

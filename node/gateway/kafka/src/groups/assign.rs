@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn new_group_member_gets_its_share_of_partitions_only_after_their_owner_releases_them() {
+    async fn new_group_member_gets_partitions_only_after_the_previous_owner_releases_them() {
         let live = &mut Live::new(
             "g",
             Group { kind: Kind::Consumer.into(), ..Group::default() },

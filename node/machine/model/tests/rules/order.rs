@@ -7,7 +7,7 @@ fn key(per_key_inflight: u32) -> Settings {
 }
 
 #[test]
-fn key_is_leased_to_one_consumer_one_message_at_a_time() {
+fn only_one_message_per_key_is_leased_at_a_time() {
     let mut world = World::new(key(1));
     world.publish(&keyed("aabb-a"));
     let (one, two) = (world.attach("", 1, 9), world.attach("", 2, 9));
@@ -22,7 +22,7 @@ fn key_is_leased_to_one_consumer_one_message_at_a_time() {
 }
 
 #[test]
-fn consumer_holding_a_key_receives_more_up_to_the_per_key_limit() {
+fn consumer_receives_messages_with_the_same_key_up_to_the_per_key_in_flight_limit() {
     let mut world = World::new(key(3));
     world.publish(&keyed("aaaab"));
     let one = world.attach("", 1, 9);
@@ -72,7 +72,7 @@ fn retry_revokes_the_leases_of_later_messages_only_if_they_have_the_same_key() {
 }
 
 #[test]
-fn parking_or_discarding_a_message_does_not_revoke_the_leases_of_later_messages() {
+fn dead_lettering_or_discarding_a_message_does_not_revoke_leases_of_later_messages() {
     let mut world = World::new(exhausting(Order::Key, 1, OnExhausted::Park));
     world.publish(&keyed("--"));
     let one = world.attach("", 1, 9);
@@ -101,7 +101,7 @@ fn delayed_message_becoming_due_does_not_revoke_leases_of_later_messages() {
 }
 
 #[test]
-fn consumer_without_credit_still_holds_its_key_exclusively() {
+fn key_leased_to_a_consumer_without_credit_is_not_delivered_to_other_consumers() {
     let mut world = World::new(key(3));
     let one = world.attach("", 1, 1);
     world.attach("", 2, 5);

@@ -7,7 +7,7 @@ fn parking_keys(max_attempts: u32) -> Settings {
 }
 
 #[test]
-fn last_failed_attempt_parks_the_message_with_its_failure_reasons() {
+fn message_that_fails_its_last_attempt_is_dead_lettered_with_its_failure_reasons() {
     let mut world = World::new(exhausting(Order::None, 2, OnExhausted::Park));
     world.publish(&keyed("-"));
     let one = world.attach("", 1, 9);
@@ -57,7 +57,7 @@ fn dead_lettering_a_key_includes_its_later_messages_but_not_earlier_leased_messa
 }
 
 #[test]
-fn redriving_one_message_of_a_parked_key_resumes_delivery_for_the_key() {
+fn redriving_one_message_of_a_dead_lettered_key_resumes_delivery_for_the_key() {
     let mut world = World::new(parking_keys(1));
     world.publish(&keyed("aaa"));
     let one = world.attach("", 1, 9);
@@ -70,7 +70,7 @@ fn redriving_one_message_of_a_parked_key_resumes_delivery_for_the_key() {
 }
 
 #[test]
-fn dead_lettered_key_is_unblocked_by_a_discard_by_key_but_not_by_a_discard_by_position() {
+fn key_stays_dead_lettered_when_its_failed_message_is_discarded_by_position() {
     let mut world = World::new(parking_keys(1));
     world.publish(&keyed("aab"));
     let one = world.attach("", 1, 9);
@@ -86,7 +86,7 @@ fn dead_lettered_key_is_unblocked_by_a_discard_by_key_but_not_by_a_discard_by_po
 }
 
 #[test]
-fn new_messages_of_a_dead_lettered_key_are_dead_lettered_even_if_no_old_ones_remain() {
+fn key_with_no_remaining_dead_letters_still_dead_letters_new_messages() {
     let mut world = World::new(parking_keys(1));
     world.publish(&keyed("a"));
     let one = world.attach("", 1, 9);
@@ -100,7 +100,7 @@ fn new_messages_of_a_dead_lettered_key_are_dead_lettered_even_if_no_old_ones_rem
 }
 
 #[test]
-fn removing_a_parked_message_unblocks_later_messages() {
+fn removing_a_dead_letter_unblocks_later_messages() {
     for (order, on_exhausted, before, after) in [
         (Order::Key, OnExhausted::ParkKey, "ppp1", ".111"),
         (Order::Total, OnExhausted::Block, "prrr", ".111"),
@@ -139,7 +139,7 @@ fn message_dead_lettered_only_because_of_its_key_keeps_its_attempt_count() {
 }
 
 #[test]
-fn parking_a_message_without_a_key_affects_no_other_message() {
+fn dead_lettering_a_message_without_a_key_affects_no_other_message() {
     let mut world = World::new(parking_keys(1));
     world.publish(&keyed("--"));
     let one = world.attach("", 1, 9);
@@ -149,7 +149,7 @@ fn parking_a_message_without_a_key_affects_no_other_message() {
 }
 
 #[test]
-fn delayed_messages_and_retries_of_a_parked_key_are_parked_when_due() {
+fn delayed_messages_and_retries_of_a_dead_lettered_key_are_dead_lettered_when_due() {
     let mut world = World::new(parking_keys(2));
     let late = Message { key: "a".into(), delay_ms: 500, ..Message::default() };
     world.publish(&keyed("aa"));
@@ -165,7 +165,7 @@ fn delayed_messages_and_retries_of_a_parked_key_are_parked_when_due() {
 }
 
 #[test]
-fn block_policy_holds_later_messages_until_the_failed_one_is_redriven_or_discarded() {
+fn blocking_dead_letter_holds_back_later_messages_until_it_is_redriven_or_discarded() {
     for (action, states) in [(Action::Redrive, "1111"), (Action::Discard, "1.11")] {
         let mut world = World::new(exhausting(Order::Total, 1, OnExhausted::Block));
         world.publish(&keyed("---"));
@@ -180,7 +180,7 @@ fn block_policy_holds_later_messages_until_the_failed_one_is_redriven_or_discard
 }
 
 #[test]
-fn message_parked_by_its_consumer_does_not_trigger_the_block_policy() {
+fn message_explicitly_dead_lettered_by_a_consumer_does_not_block_later_messages() {
     let mut world = World::new(exhausting(Order::Total, 1, OnExhausted::Block));
     world.publish(&keyed("---"));
     let one = world.attach("", 1, 9);
@@ -193,7 +193,7 @@ fn message_parked_by_its_consumer_does_not_trigger_the_block_policy() {
 }
 
 #[test]
-fn discard_by_filter_skips_messages_parked_only_because_of_their_key() {
+fn discard_by_filter_skips_messages_dead_lettered_only_because_of_their_key() {
     let mut world = World::new(parking_keys(1));
     let message = |key: &'static str, subject: &str| Message {
         key: key.into(),

@@ -35,7 +35,7 @@ fn by_default_a_batch_is_deleted_once_fully_consumed() {
 }
 
 #[test]
-fn work_queue_retention_keeps_acked_messages_and_never_drops_pending_ones() {
+fn retention_period_of_a_work_queue_drops_only_acked_messages() {
     let mut world = world(Retain { until_done: true, for_ms: 500, ..NONE });
     world.publish(&keyed("-"));
     world.publish(&keyed("-"));
@@ -97,7 +97,7 @@ fn key_compaction_drops_superseded_messages_immediately() {
 }
 
 #[test]
-fn compaction_that_waits_for_acks_hides_superseded_messages_only_from_new_subscriptions() {
+fn compaction_that_waits_for_acks_keeps_superseded_messages_for_existing_subscriptions() {
     let mut world = world(Retain { latest_per_key: true, until_done: true, ..NONE });
     world.publish(&keyed("aab"));
     assert_eq!(world.states("default"), "rrr");

@@ -18,7 +18,7 @@ fn retrying_adjacent_messages_in_one_request_counts_an_attempt_for_each() {
 }
 
 #[test]
-fn acks_are_applied_before_retries_and_parking() {
+fn acks_are_applied_before_retries_and_dead_lettering_in_the_same_request() {
     let mut world = World::new(settings(Order::Total));
     world.publish(&keyed("---"));
     let one = world.attach("", 1, 9);
@@ -83,7 +83,7 @@ fn backoff_doubles_up_to_the_maximum_and_jitter_shortens_it() {
 }
 
 #[test]
-fn bad_failure_reason_index_fails_only_its_messages_but_oversized_reason_fails_the_request() {
+fn invalid_failure_reasons_are_rejected_when_settling_messages() {
     let mut world = World::new(settings(Order::None));
     world.publish(&keyed("---"));
     let consumer = world.attach("", 1, 9);

@@ -43,7 +43,7 @@ fn batch_is_stored_until_every_subscription_has_consumed_all_its_messages() {
 }
 
 #[test]
-fn seek_resets_delivery_state_but_not_lease_tokens() {
+fn seek_resets_delivery_state_without_reusing_lease_tokens() {
     let mut world = World::new(settings(Order::None));
     world.publish(&keyed("---"));
     let one = world.attach("", 1, 9);

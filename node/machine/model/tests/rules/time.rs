@@ -55,7 +55,7 @@ fn retrying_a_message_past_its_ttl_does_not_revoke_the_leases_of_later_messages(
 }
 
 #[test]
-fn parked_messages_never_expire() {
+fn redriven_dead_letter_is_no_longer_subject_to_its_ttl() {
     let mut world = World::new(exhausting(Order::None, 1, OnExhausted::Park));
     world.publish(&[expiring(50)]);
     let one = world.attach("", 1, 9);
@@ -128,7 +128,7 @@ fn delayed_message_can_be_rescheduled_or_cancelled() {
 }
 
 #[test]
-fn lease_expiry_counts_an_attempt_and_revokes_the_leases_of_later_messages_with_that_key() {
+fn lease_expiry_revokes_the_leases_of_later_messages_with_the_same_key() {
     let settings = Settings { per_key_inflight: 9, ..settings(Order::Key) };
     let mut world = World::new(settings);
     let one = world.attach("", 1, 9);

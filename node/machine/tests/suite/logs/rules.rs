@@ -54,7 +54,7 @@ fn producer_sequence_number_wraps_around_and_idle_producer_state_expires() {
 }
 
 #[test]
-fn compaction_frees_the_bytes_of_replaced_messages_in_a_batch_that_is_partly_kept() {
+fn compaction_frees_superseded_messages_even_if_their_batch_still_has_a_live_message() {
     let mut world = World::with_log(compacted());
     let large = "x".repeat(1000);
     world.append(&[record("a", &large), record("kept", "1"), record("b", &large), record("c", &large)], None);
@@ -71,7 +71,7 @@ fn compaction_frees_the_bytes_of_replaced_messages_in_a_batch_that_is_partly_kep
 }
 
 #[test]
-fn retention_and_trimming_advance_the_log_start_offset_but_keep_unconsumed_messages() {
+fn retention_and_trimming_advance_the_log_start_offset() {
     let mut world = World::with_log(LogSettings { retention_ms: 5000, ..LogSettings::default() });
     world.append(&[record("a", "1"), record("b", "2")], None);
     world.pass(5000);
@@ -107,7 +107,7 @@ fn offset_lookup_by_time_finds_the_first_batch_at_or_after_the_timestamp() {
 }
 
 #[test]
-fn late_transaction_markers_neither_reopen_their_transaction_nor_end_the_next_transaction() {
+fn late_markers_of_a_finished_transaction_are_ignored() {
     let mut world = World::with_log(LogSettings::default());
     let batch = |first| Some(Sequence { first, is_transactional: true, ..Sequence::default() });
     world.ok(mark(0, 0, 1, Marker::Abort));

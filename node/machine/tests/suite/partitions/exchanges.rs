@@ -46,7 +46,7 @@ fn full_queue_bound_to_an_exchange_does_not_delay_messages_for_other_queues() {
 }
 
 #[test]
-fn unroutable_message_fails_its_transaction_unless_the_caller_opts_to_have_it_reported() {
+fn transaction_with_an_unroutable_message_fails_unless_unroutable_messages_are_allowed() {
     let cluster = &mut with_two_queues();
     let mut command =
         cluster.routed(1, &[&[direct("large", "a")], &[direct("lost", "b"), direct("both", "c")]]);
@@ -79,7 +79,7 @@ fn message_routed_to_a_queue_without_priorities_loses_its_priority() {
 }
 
 #[test]
-fn widest_fan_out_fits_in_an_entry_and_a_wider_one_is_refused() {
+fn cross_partition_fan_out_is_accepted_up_to_its_limit_and_rejected_above() {
     let (cluster, message) = (&mut Cluster::new(), [direct("all", &"a".repeat(1 << 20))]);
     cluster.0.iter_mut().for_each(|world| world.unchecked = true);
     let add = |cluster: &mut Cluster, nth| {

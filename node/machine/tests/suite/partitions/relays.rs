@@ -210,7 +210,7 @@ fn restored_partition_adopts_the_immutable_settings_of_a_queue_recreated_since_t
 }
 
 #[test]
-fn restoring_partition_0_to_before_a_queue_was_recreated_keeps_other_partitions_messages() {
+fn recreated_queue_keeps_messages_in_other_partitions_when_partition_0_is_rolled_back() {
     let create = |latest_per_key| {
         let retain = Retain { latest_per_key, ..Retain::default() };
         let settings = Settings { order: Order::Key.into(), ..Settings::default() };
@@ -294,7 +294,7 @@ fn partition_is_not_deleted_while_it_has_messages_in_transit() {
 }
 
 #[test]
-fn retried_cross_partition_publish_waits_for_the_original_messages_without_duplicating_them() {
+fn retried_cross_partition_publish_does_not_duplicate_in_transit_messages() {
     let cluster = &mut with_jobs();
     let (producer, epoch) = cluster.open(0);
     let messages = [assigned(1, "ab"), assigned(0, "c"), assigned(1, "d")].concat();
@@ -320,7 +320,7 @@ fn retried_cross_partition_publish_waits_for_the_original_messages_without_dupli
 }
 
 #[test]
-fn retried_cross_partition_transaction_waits_for_the_original_message_and_stores_it_once() {
+fn retried_cross_partition_transaction_does_not_duplicate_its_in_transit_message() {
     let cluster = &mut with_jobs();
     let (producer, epoch) = cluster.open(3);
     let command = Transact { producer, epoch, seq: 1, ..transact(&bound(3), "jobs", &assigned(1, "a")) };

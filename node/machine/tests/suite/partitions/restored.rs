@@ -203,7 +203,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn random_updates_around_partition_0_restores_converge_and_lose_no_backlog(
+    fn partitions_converge_without_message_loss_under_random_updates_and_restores(
         saved in steps(),
         rounds in collection::vec((steps(), steps()), 1..3),
     ) {

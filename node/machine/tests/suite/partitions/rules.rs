@@ -277,7 +277,7 @@ impl Cluster {
 }
 
 #[test]
-fn transaction_cannot_combine_kv_keys_and_a_lease_if_their_partition_counts_differ() {
+fn transaction_on_a_queue_and_a_kv_store_with_different_partition_counts_is_rejected() {
     let cluster = &mut Cluster::with([partitioned(plain("first"), 2), partitioned(plain("jobs"), 3)]);
     for (queue, session) in [("first", 1), ("jobs", 2)] {
         cluster.ok(1, publish(&bound(1), queue, &assigned(1, "a")));
@@ -303,7 +303,7 @@ fn transaction_cannot_combine_kv_keys_and_a_lease_if_their_partition_counts_diff
 }
 
 #[test]
-fn kv_store_uses_the_partition_count_of_the_first_queue_until_a_repartition_remaps_keys() {
+fn kv_store_has_the_partition_count_of_the_first_created_queue_until_keys_are_remapped() {
     let cluster = &mut Cluster::with([
         partitioned(plain("a"), 2),
         partitioned(plain("b"), 2),

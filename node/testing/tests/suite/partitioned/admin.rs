@@ -5,7 +5,7 @@ use quorate_client::{Cron, MessageState, Obstacle, Peek, Selector, Start};
 use super::*;
 
 #[tokio::test]
-async fn stats_are_summed_over_partitions_and_access_by_position_requires_a_partition() {
+async fn queue_admin_operations_aggregate_over_partitions() {
     let (_cluster, client) = start(3).await;
     create(&client, "plain", 0).await;
     let (queues, subscriptions) = (client.queues(), client.subscriptions("q"));
@@ -66,7 +66,7 @@ async fn message_is_found_by_id_whichever_partition_holds_it() {
 }
 
 #[tokio::test]
-async fn copy_and_move_read_all_partitions_and_ignore_a_messages_explicit_partition() {
+async fn copy_and_move_read_every_source_partition_and_repartition_messages_by_key() {
     let (_cluster, client) = start(3).await;
     create(&client, "two", 2).await;
     let message = |n| Message::new(n).key(key_in(1, 2)).partition(n % 3);

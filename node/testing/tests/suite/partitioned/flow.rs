@@ -47,7 +47,7 @@ async fn messages_without_a_key_are_spread_evenly_across_partitions() {
 }
 
 #[tokio::test]
-async fn named_producer_session_publishes_to_all_partitions_via_partition_0() {
+async fn named_producer_reaches_all_partitions_with_one_sequence_counter() {
     let (_cluster, client) = start(3).await;
     let open = || client.queue::<u32>("q").producer().session("import").open();
     let producer = open().await.unwrap();
@@ -60,7 +60,7 @@ async fn named_producer_session_publishes_to_all_partitions_via_partition_0() {
 }
 
 #[tokio::test]
-async fn consumer_with_credit_1_holds_one_message_and_serves_all_partitions_in_turn() {
+async fn consumer_with_a_credit_of_one_receives_from_all_partitions_fairly() {
     let (_cluster, client) = start(4).await;
     fill(&client, 4, 40).await;
     let mut consumer = attach(&client, 1).await;
@@ -115,7 +115,7 @@ async fn worker_batches_are_full_and_never_mix_partitions() {
 }
 
 #[tokio::test]
-async fn worker_and_reader_find_added_partitions() {
+async fn running_worker_and_reader_discover_newly_added_partitions() {
     let (_cluster, client) = start(2).await;
     keep_for_readers(&client).await;
     fill(&client, 2, 2).await;
@@ -177,7 +177,7 @@ async fn consumer_ends_when_its_queue_is_deleted() {
 }
 
 #[tokio::test]
-async fn client_can_open_more_consumer_sessions_than_one_connections_stream_limit() {
+async fn client_can_open_more_consumer_sessions_than_fit_on_one_connection() {
     let (_cluster, client) = start(128).await;
     let mut consumers = Vec::new();
     for _ in 0..9 {

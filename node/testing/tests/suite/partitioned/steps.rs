@@ -5,7 +5,7 @@ use quorate_client::{Job, REPLY_PARTITION, REPLY_TO};
 use super::*;
 
 #[tokio::test]
-async fn transaction_runs_in_the_partition_of_its_lease() {
+async fn transaction_is_confined_to_the_partition_of_the_message_it_acks() {
     let (_cluster, client) = start(3).await;
     create(&client, "plain", 0).await;
     publish(&client, [1, 2].map(|n| Message::new(n).partition(n))).await;
@@ -55,7 +55,7 @@ async fn reply_reaches_the_requester_in_any_partition() {
 }
 
 #[tokio::test]
-async fn fan_in_and_event_waits_are_rejected_if_they_cross_partitions() {
+async fn fan_in_and_wait_for_event_are_rejected_across_partitions() {
     let (_cluster, client) = start(3).await;
     create(&client, "plain", 0).await;
     create(&client, "then", 3).await;
