@@ -8,8 +8,8 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 /// Minimum body size: the producer, sequence number and send time.
 pub const BYTES_MIN: usize = 20;
 
-/// Bodies are taken in turn from a pool of this size. It is larger than the window of a fast compressor, which
-/// therefore finds no repetition in a batch.
+/// Bodies are taken in turn from a pool of this size. It is larger than the window of a fast compressor,
+/// which therefore finds no repetition in a batch.
 pub(crate) const POOL_BYTES: usize = 4 << 20;
 
 static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {

@@ -6,7 +6,7 @@ use quorate_proto::v1;
 use quorate_terms::partitions::PARTITIONS_MAX;
 
 use crate::error::Error;
-use crate::settings::{QueueSettings, SubscriptionSettings};
+use crate::settings::{Compression, QueueSettings, SubscriptionSettings};
 
 /// A queue and its settings.
 ///
@@ -49,7 +49,7 @@ pub struct QueueDetails {
     /// Whether it is a topic that a Kafka client has created.
     pub is_topic: bool,
     /// How its new batches are stored.
-    pub compression: crate::Compression,
+    pub compression: Compression,
 }
 
 /// A subscription's statistics with further figures. See [`crate::Queues::stat_details`].
@@ -181,7 +181,7 @@ impl QueueDetails {
     pub(crate) fn from_wire(wire: v1::Queue, applied_index: u64) -> Self {
         let (partitions, is_topic) = (wire.partitions.min(PARTITIONS_MAX), wire.is_topic);
         Self {
-            compression: crate::Compression::of(wire.settings.as_ref()),
+            compression: Compression::of(wire.settings.as_ref()),
             queue: QueueInfo::from_wire(wire, applied_index),
             partitions,
             unavailable: Vec::new(),

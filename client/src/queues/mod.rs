@@ -13,7 +13,7 @@ use crate::answers::{
     QueueInfo, QueueStat,
 };
 use crate::calls::Caller;
-use crate::error::Error;
+use crate::error::{Error, Reason};
 use crate::partitioned::{change_all, each, found_in_any};
 use crate::reader::Reader;
 use crate::select::{Selector, Start};
@@ -233,7 +233,7 @@ impl Queues {
                 Ok(updated) if updated.revision > revision => return Ok(true),
                 // An older server ignores the field.
                 Ok(_) => return Err(Error::Protocol("this server has no compression; upgrade it".into())),
-                Err(error) if error.reason() == Some(&crate::Reason::RevisionChanged) => {}
+                Err(error) if error.reason() == Some(&Reason::RevisionChanged) => {}
                 Err(error) => return Err(error),
             }
         }

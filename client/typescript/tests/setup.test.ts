@@ -194,7 +194,7 @@ test('invalid client options are refused', () => {
 });
 
 test('compression is set, and kept by other updates', async (t) => {
-  const { queue } = await setUp(t, { compression: 'zstd' });
+  const { queue } = await setUp<string>(t, { compression: 'zstd' });
   await queue.update({ maxLength: 9 });
   assert.equal((await queue.settings()).compression, 'zstd');
   await queue.publish('all work and no play '.repeat(500));

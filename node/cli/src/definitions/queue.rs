@@ -38,7 +38,8 @@ section! {
 }
 
 impl Queue {
-    /// Without partitions, compression, options, subscriptions and defaults, so that two which mean the same are equal.
+    /// Without partitions, compression, options, subscriptions and defaults, so that two which mean the same
+    /// are equal.
     pub(super) fn of(settings: QueueSettings) -> Result<Self, Failure> {
         let retain = settings.retain;
         Ok(Self {

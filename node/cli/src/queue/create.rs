@@ -59,7 +59,8 @@ pub(crate) struct Args {
     /// Size of the message history kept for `quorate trace`, 64KiB to 1GiB [default: no tracing].
     #[arg(long, value_name = "SIZE", value_parser = size)]
     trace: Option<u64>,
-    /// How batches of 4 KiB or more are stored and replicated. Limits count uncompressed bytes [default: lz4].
+    /// How batches of 4 KiB or more are stored and replicated. Limits count uncompressed bytes
+    /// [default: lz4].
     #[arg(long, value_enum)]
     compression: Option<CompressionArg>,
     /// Delivery order of the default subscription.

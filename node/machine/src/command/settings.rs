@@ -24,7 +24,8 @@ pub struct QueueSettings {
     /// How many bytes its trace may have.
     #[prost(uint64, tag = "7")]
     pub trace_bytes: u64,
-    /// A [`Compression`]. A command that leaves it unspecified keeps that of an existing queue. Since version 6.
+    /// A [`Compression`]. A command that leaves it unspecified keeps that of an existing queue.
+    /// Since version 6.
     #[prost(enumeration = "Compression", tag = "8")]
     pub compression: i32,
 }

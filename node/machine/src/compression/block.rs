@@ -1,7 +1,8 @@
 //! The format of a compressed block, which holds whole messages. Since version 6. Little-endian:
 //!
 //! ```text
-//! 0 magic | 3 codec | 4 plain length u32 | 8 heads length u32 | 12 data length u32 | 16 xxh3-64 | heads | data
+//! 0 magic | 3 codec | 4 plain length u32 | 8 heads length u32 | 12 data length u32 | 16 xxh3-64
+//! 24 heads | data
 //! ```
 //!
 //! The data is an LZ4 block or a Zstandard frame of the encoded messages, and the checksum is that of the

@@ -12,10 +12,16 @@ mod clock;
 #[path = "../../../../node/cli/src/server/http.rs"]
 #[allow(dead_code, reason = "the command uses the rest")]
 mod http;
+#[path = "../../../../node/cli/src/server/kafka.rs"]
+#[allow(dead_code, reason = "the command uses the rest")]
+mod kafka;
 /// They belong to the command, which is a program and no library.
 #[path = "../../../../node/cli/src/server/settings.rs"]
 #[allow(dead_code, reason = "the command uses the rest")]
 mod settings;
+#[path = "../../../../node/cli/src/server/sharding.rs"]
+#[allow(dead_code, reason = "the command uses the rest")]
+mod sharding;
 #[path = "../../../../node/cli/src/units.rs"]
 #[allow(dead_code, reason = "the command uses the rest")]
 mod units;
