@@ -33,7 +33,8 @@ api() {
 publish() {
     local url report
     url=$(api "$1")/queues/bench
-    curl -sf -X PUT "$url" >/dev/null
+    # Every request has the same body, which compression would shrink to almost nothing.
+    curl -sf -X PUT "$url" --json '{"compression":"none"}' >/dev/null
     cat >"$scratch/request.lua" <<LUA
 wrk.method, wrk.body = "POST", string.rep("x", 1024)
 if $3 > 0 then

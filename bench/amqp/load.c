@@ -12,7 +12,7 @@
 
 #include "link.h"
 
-enum { BODY_BYTES = 1024, NODES = 3, CLIENTS_MAX = 64, POLL_MS = 10 };
+enum { BODY_BYTES = 1024, POOL_BODIES = 4096, NODES = 3, CLIENTS_MAX = 64, POLL_MS = 10 };
 // For reading a backlog back, which is not timed.
 enum { DRAIN_PREFETCH = 2000, DRAIN_ACK_EVERY = 500 };
 // Flags of a sent message.
@@ -59,7 +59,8 @@ static struct publisher publishers[CLIENTS_MAX];
 static struct consumer consumers[CLIENTS_MAX];
 static size_t consumer_count;
 static struct counts total;
-static struct body outgoing;
+// Bodies repeat too rarely for the server to compress a batch.
+static struct body pool[POOL_BODIES];
 static amqp_bytes_t queue;
 
 // The value of the argument NAME=NUMBER.
@@ -113,16 +114,17 @@ static bool may_publish(struct counts counts) {
 }
 
 static void fill_window(struct publisher *publisher) {
-    outgoing.publisher = publisher - publishers;
     while (may_publish(publisher->counts)) {
         if (publisher->counts.sent == publisher->capacity) {
             publisher->capacity = 2 * publisher->capacity + options.window;
             publisher->flags = resize(publisher->flags, publisher->capacity);
         }
-        outgoing.sequence = publisher->counts.sent++;
-        publisher->flags[outgoing.sequence] = 0;
+        struct body *outgoing = &pool[publisher->counts.sent % POOL_BODIES];
+        outgoing->publisher = publisher - publishers;
+        outgoing->sequence = publisher->counts.sent++;
+        publisher->flags[outgoing->sequence] = 0;
         total.sent++;
-        link_publish(&publisher->link, queue, (amqp_bytes_t){sizeof outgoing, &outgoing});
+        link_publish(&publisher->link, queue, (amqp_bytes_t){sizeof *outgoing, outgoing});
     }
 }
 
@@ -171,7 +173,7 @@ static void acknowledge(struct consumer *consumer) {
 static void on_message(struct consumer *consumer) {
     size_t from = consumer->body.publisher, sequence = consumer->body.sequence;
     if (from >= options.publishers || sequence >= publishers[from].counts.sent ||
-        memcmp(consumer->body.filler, outgoing.filler, sizeof outgoing.filler) != 0)
+        memcmp(consumer->body.filler, pool[sequence % POOL_BODIES].filler, sizeof pool->filler) != 0)
         errx(1, "a body is corrupt");
     struct publisher *publisher = &publishers[from];
     if (publisher->flags[sequence] & RECEIVED) errx(1, "message %zu of publisher %zu arrived twice", sequence, from);
@@ -298,7 +300,7 @@ int main(int count, char **arguments) {
     char name[32];
     snprintf(name, sizeof name, "load-%d", getpid());
     queue = amqp_cstring_bytes(name);
-    for (size_t i = 0; i < sizeof outgoing.filler; i++) outgoing.filler[i] = rand();
+    for (size_t i = 0; i < sizeof pool; i++) ((unsigned char *)pool)[i] = rand();
 
     struct link leader;
     link_open(&leader, options.leader_port);

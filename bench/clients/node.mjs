@@ -70,7 +70,7 @@ async function quorate(endpoints, name, load) {
   const { Client, bytes } = require('@quorate/client');
   const client = new Client({ endpoints });
   const queue = client.queue(name, bytes);
-  await queue.create();
+  await queue.create({ compression: 'none' });
   const producer = await queue.producer({ window: WINDOW });
   const consumer = load.consumes ? await queue.consumer({ prefetch: PREFETCH }) : undefined;
   async function consume() {

@@ -86,7 +86,7 @@ async def run_quorate(address, name, meter):
 
     async with aio.Client(address) as client:
         queue = client.queue(name, bytes)
-        await queue.create()
+        await queue.create(compression="none")
         async with queue.producer(window=WINDOW) as producer:
             publishers = [publish(producer) for _ in range(WINDOW // BATCH)]
             await asyncio.gather(*publishers, *([consume(queue)] if meter.consumes else []))

@@ -47,9 +47,13 @@ static double produce(const char *servers, const char *name, size_t size, double
                               "queue.buffering.max.messages", window, "log_level", "0", NULL};
     rd_kafka_t *client = connect_as(RD_KAFKA_PRODUCER, settings);
     rd_kafka_topic_t *topic = rd_kafka_topic_new(client, name, NULL);
-    char *body = calloc(size, 1);
+    // Bodies repeat too rarely for the server to compress a batch.
+    size_t bodies = (4 << 20) / size + 1;
+    char *pool = malloc(bodies * size);
+    for (size_t i = 0; i < bodies * size; i++) pool[i] = rand();
     double began = 0;
     for (uint64_t sent = 0; !began || sent % 64 || now() < began + seconds;) {
+        char *body = pool + sent % bodies * size;
         memcpy(body, &sent, sizeof sent);
         if (!rd_kafka_produce(topic, 0, RD_KAFKA_MSG_F_COPY, body, size, NULL, 0, NULL)) sent++;
         else if (rd_kafka_last_error() == RD_KAFKA_RESP_ERR__QUEUE_FULL) rd_kafka_poll(client, 100);

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
-use quorate_client::{Client, SubscriptionSettings};
+use quorate_client::{Client, Error, SubscriptionSettings};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tonic::transport::{Channel, Endpoint};
@@ -103,7 +103,9 @@ async fn answer(mut channel: Channel, path: &str, body: Vec<u8>, token: &str) ->
 
 /// Publishes one message after the other, where no call of chance sets quotas; returns how many.
 async fn work(client: Client, target: &Target) -> u64 {
-    client.namespaces().create("served", Default::default()).await.expect("a namespace");
+    // On a slow machine, a retry can find the namespace that the first attempt created.
+    let created = client.namespaces().create("served", Default::default()).await;
+    assert!(matches!(created, Ok(()) | Err(Error::Unknown { .. })), "{created:?}");
     client.queues().create("served", SubscriptionSettings::default()).await.expect("a queue");
     let producer = client.raw_queue("served").producer().open().await.expect("a session");
     let mut served = 0;
