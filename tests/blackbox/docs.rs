@@ -43,10 +43,12 @@ const BEGINNINGS: [&str; 11] = [
 ];
 /// These take from half an hour to hours, or other brokers: they are run by hand. What they run has to be
 /// there.
-const BY_HAND: [(&str, &str); 10] = [
+const BY_HAND: [(&str, &str); 12] = [
     ("bench/workflow.sh", "bench/workflow.sh"),
     ("bench/clients/run.sh", "bench/clients/run.sh"),
     ("bench/amqp.sh", "bench/amqp.sh"),
+    ("bench/kafka.sh", "bench/kafka.sh"),
+    ("bench/scale.sh --only compression --mbit 100 --seconds 4", "bench/scale.sh"),
     ("bench/http.sh", "bench/http.sh"),
     ("curl http://127.0.0.1:7402/readyz", "tests/blackbox/leadership.rs"),
     ("bench/compare.sh", "bench/compare.sh"),

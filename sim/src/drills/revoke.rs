@@ -1,4 +1,4 @@
-//! Tests that revoking an access token closes the streams that were opened with it within two seconds.
+//! Tests that within two seconds of revoking an access token, the streams that use it are closed.
 
 use std::cell::Cell;
 use std::rc::Rc;
