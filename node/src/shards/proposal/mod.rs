@@ -6,15 +6,18 @@
 //! as much as an entry with a thousand.
 
 mod gather;
+mod limited_reads;
 mod limits;
 mod time;
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_machine::command::{Batch, Measured, Op, RaiseVersion};
 use quorate_machine::compression::Policy;
+use quorate_machine::limits::ENTRY_ROWS;
 use quorate_machine::read;
 use quorate_machine::reply::Outcome;
 use quorate_machine::versions::OUTBOXES;
@@ -26,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::intercept::Rewrite;
 use gather::{Asker, Gathering, Waiting};
+use limited_reads::LimitedReads;
 
 pub use gather::{Answer, Hold, Permit, Urgency};
 pub use limits::Limits;
@@ -151,9 +155,12 @@ impl Packer {
         // Tiny blocks make the entry grow.
         let is_forced = 8 * bytes <= self.entry_bytes && buggify("node/proposal/compress_everything");
         let policy = if is_forced { Policy::EVERYTHING } else { Policy::DEFAULT };
+        // Routing one batch can read thousands of rows. Batches past this limit stay plain.
+        let left = &Cell::new(ENTRY_ROWS);
         for command in commands {
             command.compress(policy, |to, lengths, messages| {
-                read::compression(&self.replica.state().read(), to, lengths, messages)
+                let store = &self.replica.state().read();
+                read::compression(&LimitedReads { store, left }, to, lengths, messages)
             });
         }
     }
