@@ -7,11 +7,16 @@ use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
+use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len, uint32};
 
 use super::{Append, Batch, Op, Publish};
 use crate::compression::is_compressed;
 use crate::limits::JOINED_BYTES_MAX;
 use crate::versions::Unreadable;
+
+/// Tags of the fields of [`Bodies`].
+const PLACES_TAG: u32 = 4;
+const BYTES_TAG: u32 = 5;
 
 /// Continues the fields of [`Batch`]. Since version 3.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -71,9 +76,17 @@ impl Part<'_> {
     }
 }
 
-impl Bodies {
+/// [`Bodies`] whose bytes are not joined yet, so that they are copied only into the entry.
+#[derive(Default)]
+pub(super) struct Taken {
+    places: Vec<u32>,
+    parts: Vec<Bytes>,
+    length: usize,
+}
+
+impl Taken {
     /// Takes the messages that can share a chunk out of their commands, which together are far below 4 GiB.
-    pub(super) fn take<'a>(ops: impl Iterator<Item = &'a mut Op>) -> Self {
+    pub(super) fn out_of<'a>(ops: impl Iterator<Item = &'a mut Op>) -> Self {
         let mut parts = parts(ops);
         let mut places = vec![0; parts.len()];
         let mut queues: BTreeMap<_, Vec<_>> = BTreeMap::new();
@@ -84,15 +97,39 @@ impl Bodies {
         if queues.is_empty() {
             return Self::default();
         }
-        let length = queues.values().flatten().map(|(messages, _)| messages.len()).sum();
-        let mut bytes = BytesMut::with_capacity(length);
+        let (mut parts, mut length) = (Vec::new(), 0);
         for (messages, place) in queues.into_values().flatten() {
-            *place = bytes.len() as u32 + 1;
-            bytes.extend_from_slice(&std::mem::take(messages));
+            *place = length as u32 + 1;
+            length += messages.len();
+            parts.push(std::mem::take(messages));
         }
-        Self { places, bytes: bytes.freeze() }
+        Self { places, parts, length }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.parts.is_empty()
+    }
+
+    pub(super) fn encoded_len(&self) -> usize {
+        if self.is_empty() {
+            return 0;
+        }
+        let bytes = key_len(BYTES_TAG) + encoded_len_varint(self.length as u64) + self.length;
+        uint32::encoded_len_packed(PLACES_TAG, &self.places) + bytes
+    }
+
+    pub(super) fn encode(&self, entry: &mut BytesMut) {
+        if self.is_empty() {
+            return;
+        }
+        uint32::encode_packed(PLACES_TAG, &self.places, entry);
+        encode_key(BYTES_TAG, WireType::LengthDelimited, entry);
+        encode_varint(self.length as u64, entry);
+        self.parts.iter().for_each(|part| entry.extend_from_slice(part));
+    }
+}
+
+impl Bodies {
     pub(crate) fn of(entry: &Bytes) -> Result<Self, Unreadable> {
         Self::decode(entry.clone()).map_err(|error| Unreadable::Undecodable(error.to_string()))
     }

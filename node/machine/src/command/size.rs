@@ -4,7 +4,8 @@ use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 
-use super::{Batch, Bodies, Command, Compression, Op};
+use super::bodies::Taken;
+use super::{Batch, Command, Compression, Op};
 use crate::compression::{Policy, compress};
 use crate::limits::{COMMAND_BYTES_MAX, ENTRY_HEAD_BYTES_MAX};
 use crate::reply::Refusal;
@@ -80,11 +81,11 @@ impl Batch {
     pub fn pack(format_version: u32, time_ms: u64, mut commands: Vec<Measured>) -> Bytes {
         let head = Batch { format_version, time_ms, commands: Vec::new() };
         let bytes = |commands: &[Measured]| commands.iter().map(Measured::bytes).sum::<usize>();
-        let mut bodies = Bodies::default();
+        let mut bodies = Taken::default();
         if format_version >= BATCHED && bytes(&commands) <= GROUPED_BYTES_MAX {
-            bodies = Bodies::take(commands.iter_mut().filter_map(|sized| sized.command.op.as_mut()));
+            bodies = Taken::out_of(commands.iter_mut().filter_map(|sized| sized.command.op.as_mut()));
         }
-        if bodies != Bodies::default() {
+        if !bodies.is_empty() {
             commands.iter_mut().for_each(|sized| sized.bytes = sized.command.encoded_len());
         }
         let mut entry =
@@ -95,7 +96,7 @@ impl Batch {
             encode_varint(sized.bytes as u64, &mut entry);
             sized.command.encode_raw(&mut entry);
         }
-        bodies.encode_raw(&mut entry);
+        bodies.encode(&mut entry);
         entry.freeze()
     }
 }
