@@ -95,6 +95,7 @@ fn within<S: Store>(
     deferred::write(&mut tx)?;
     ops::forward(&mut tx)?;
     assign::assign_all(&mut tx)?;
+    ops::end_credit_once(&mut tx)?;
     ready_limit::mark(&mut tx)?;
     trace::write(&mut tx)?;
     let Finished { rows, queues, effects, steps, next_deadline_ms } = tx.finish()?;

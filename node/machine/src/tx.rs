@@ -28,6 +28,8 @@ pub(crate) struct Tx<'a, S: Store> {
     /// Format version of this entry.
     pub(crate) version: u32,
     pub(crate) effects: Vec<Effect>,
+    /// The consumers that attached [once](crate::command::Attach::once).
+    pub(crate) attached_once: BTreeSet<u64>,
     /// What was carried out of what was left to do.
     pub(crate) steps: Vec<Step>,
     /// What became of messages of queues that keep a trace.
@@ -91,6 +93,7 @@ impl<'a, S: Store> Tx<'a, S> {
             now_ms,
             version: crate::versions::FIRST,
             effects: Vec::new(),
+            attached_once: BTreeSet::new(),
             steps: Vec::new(),
             traced: Vec::new(),
             unsent: Vec::new(),

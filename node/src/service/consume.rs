@@ -226,7 +226,9 @@ impl<E> Session<E> {
             }
             Request::Credit(credit) => {
                 let command = Credit { consumer, generation, credit, away: 0 };
-                InOrder::Credit(credit, self.service.submit(&self.context, command).await?)
+                // No delivery waits for a credit of 0, and it precedes every later publish anyway.
+                let urgency = if credit == 0 { Urgency::WithNext } else { Urgency::AtOnce };
+                InOrder::Credit(credit, self.service.submit_when(urgency, &self.context, command).await?)
             }
             Request::Detach => {
                 let command = Detach { consumer, generation, died: false };

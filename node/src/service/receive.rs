@@ -1,7 +1,7 @@
 //! One-shot receive: leases up to n messages to a caller that keeps no stream open.
 //!
 //! The call attaches a [one-shot session](one_shot) with a credit of n, waits for a lease, sets the credit to
-//! 0, and returns what the session holds then.
+//! 0, and returns what the session holds then. If messages are ready, that takes only the attach's entry.
 
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use quorate_machine::limits::{
 };
 use quorate_machine::read;
 use quorate_machine::reply::{Attached, Problem, Refusal};
+use quorate_machine::versions::{EXCHANGES, OUTBOXES};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -93,8 +94,8 @@ impl Service {
         let deadline = Instant::now() + Duration::from_millis(wanted.wait_ms);
         let source = (wanted.queue, or_default(wanted.subscription));
         // One poll must not end an auto-delete queue.
-        let has_roles =
-            self.shard(context)?.replica.written_version() >= quorate_machine::versions::EXCHANGES;
+        let version = self.shard(context)?.replica.written_version();
+        let has_roles = version >= EXCHANGES;
         let attach = Attach {
             namespace: context.namespace().into(),
             queue: source.0.clone(),
@@ -106,6 +107,7 @@ impl Service {
             credit_bytes: if wanted.bytes == 0 { PEEK_BYTES_MAX } else { wanted.bytes.min(PEEK_BYTES_MAX) }
                 as u64,
             role: if has_roles { Role::Passive } else { Role::Shared }.into(),
+            once: version >= OUTBOXES,
             ..Attach::default()
         };
         let shard = self.shard(context)?.clone();
@@ -151,10 +153,14 @@ impl Call {
         if self.held()?.is_empty() && tokio::time::timeout_at(deadline, news.recv()).await.is_err() {
             return nothing();
         }
-        match self.service.propose(&self.context, Credit { consumer, generation, credit: 0, away: 0 }).await {
-            // Its queue is gone, for example. The next call reports that.
-            Err(CommandError::Refused(Refusal::UnknownConsumer)) => return nothing(),
-            done => done?,
+        // The attach has ended the credit if messages were ready then.
+        if read::consumer(&self.shard.state().read(), consumer)?.is_none_or(|session| session.credit > 0) {
+            let stop = Credit { consumer, generation, credit: 0, away: 0 };
+            match self.service.propose(&self.context, stop).await {
+                // Its queue is gone, for example. The next call reports that.
+                Err(CommandError::Refused(Refusal::UnknownConsumer)) => return nothing(),
+                done => done?,
+            }
         }
         if lease_ms != 0 && !settings.auto_ack {
             self.settle(&self.held()?, Outcome::Extend, lease_ms).await?;

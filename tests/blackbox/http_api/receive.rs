@@ -25,6 +25,19 @@ fn no_consumers(api: &Curl) {
 }
 
 #[test]
+fn receive_of_ready_messages_takes_one_log_entry_and_leases_nothing_later() {
+    let (cluster, api) = single(&[], r#"{"lease_ms":600000}"#);
+    let entries = (0..5).map(|_| {
+        publish(&api, 1);
+        let before = cluster.replica(0).last;
+        assert_eq!(each(&receive(&api, r#"{"count":9}"#), "body"), ["1"]);
+        cluster.replica(0).last - before
+    });
+    // The least, because a tick may come in between.
+    assert_eq!(entries.min(), Some(1));
+}
+
+#[test]
 fn lease_taken_over_http_can_be_acked_after_a_leader_failover() {
     let mut cluster = Cluster::start(3, &[]);
     let (leader, api) = (cluster.leader(), api_of(&cluster, cluster.follower()));

@@ -389,6 +389,8 @@ pub struct Naive {
     pub forwarded: Vec<(ForwardOn, Option<&'static str>)>,
     /// Of the entry under way.
     pub effects: Vec<Effect>,
+    /// The consumers that attached once in it.
+    pub attached_once: Vec<u64>,
     /// What the machine says that it got done of what was due, and the model has not done yet; none: the
     /// model does all of it.
     pub told: Option<Vec<Step>>,

@@ -31,7 +31,9 @@ impl Naive {
     /// Ends an entry, after its last command.
     pub fn end(&mut self) {
         self.forward_all();
+        let before = self.effects.len();
         self.assign_all();
+        self.end_credit_once(before);
         self.date_statuses();
     }
 

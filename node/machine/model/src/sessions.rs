@@ -92,7 +92,18 @@ impl Naive {
         let sub = self.sub_of(queue_id, sub_id);
         let leases = sub.held(consumer).into_iter().map(|position| sub.lease(position)).collect();
         self.used(queue_id, was_active);
+        self.attached_once.extend(command.once.then_some(consumer));
         Ok(Reply::Attached(Attached { consumer, generation, resumed: known.is_some(), settings, leases }))
+    }
+
+    /// Ends the credit of those who attached once in this entry and got messages by the effects `from` on.
+    pub(crate) fn end_credit_once(&mut self, from: usize) {
+        for id in std::mem::take(&mut self.attached_once) {
+            let is_own = |it: &Effect| matches!(it, Effect::Assigned { consumer, .. } if *consumer == id);
+            if self.effects[from..].iter().any(is_own) {
+                self.consumers.entry(id).and_modify(|row| row.credit = 0);
+            }
+        }
     }
 
     /// The consumers that discard what they park.

@@ -38,6 +38,9 @@ pub struct Attach {
     /// What it parks is discarded, unless a forward rule applies to it. Since version 6.
     #[prost(bool, tag = "11")]
     pub discards: bool,
+    /// If this entry leases messages to the consumer, its credit then drops to 0. Since version 6.
+    #[prost(bool, tag = "12")]
+    pub once: bool,
 }
 
 /// Replaces a consumer's credit.

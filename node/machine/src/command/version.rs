@@ -54,7 +54,7 @@ impl Op {
             Op::DeclareExchange(one) if one.replace => "changing an exchange",
             Op::DeclareExchange(one) if one.exchange.delays => "an exchange that delays messages",
             Op::Bind(one) if !one.binding.labels.is_empty() => "a binding with labels",
-            Op::Attach(one) if one.priority != 0 || one.discards => "this consumer option",
+            Op::Attach(one) if one.priority != 0 || one.discards || one.once => "this consumer option",
             Op::PutNamespace(PutNamespace { quotas: Some(quotas), .. })
                 if quotas.keys | quotas.idempotency_keys != 0 =>
             {

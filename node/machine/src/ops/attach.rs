@@ -12,7 +12,7 @@ use crate::names::SessionName;
 use crate::quotas;
 use crate::reply::{Attached, Refusal, Reply};
 use crate::settings::in_range;
-use crate::store::Store;
+use crate::store::{Store, StoreError};
 use crate::subs::{following, runs, standby};
 use crate::tables::row::{self, Consumer, Ids, Sub};
 use crate::tables::{SubId, key};
@@ -69,7 +69,23 @@ pub(crate) fn attach<S: Store>(tx: &mut Tx<'_, S>, command: Attach) -> Done {
         leases: held.iter().filter_map(|run| run.lease(sub)).map(|(_, lease)| lease).collect(),
     };
     super::lifetime::used(tx, queue, before.is_some_and(|before| before != Role::Passive))?;
+    if command.once {
+        tx.attached_once.insert(consumer);
+    }
     Ok(Reply::Attached(attached))
+}
+
+/// Ends the credit of the consumers that attached [once](Attach::once) in this entry and got messages.
+pub(crate) fn end_credit_once<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
+    let mut attached = std::mem::take(&mut tx.attached_once);
+    let served = tx.effects.iter().filter_map(|effect| match effect {
+        Effect::Assigned { consumer, .. } => attached.take(consumer),
+        _ => None,
+    });
+    for consumer in served.collect::<Vec<_>>() {
+        tx.set_consumer(consumer, |row| row.iter_mut().for_each(|row| row.credit = 0))?;
+    }
+    Ok(())
 }
 
 /// An exclusive consumer shares its subscription with passive ones only.

@@ -54,7 +54,7 @@ mod unpark;
 mod update_queue;
 mod update_sub;
 
-pub(crate) use attach::{attach, credit_bytes, session_timeout_ms};
+pub(crate) use attach::{attach, credit_bytes, end_credit_once, session_timeout_ms};
 pub(crate) use begin_epoch::begin_epoch;
 pub(crate) use catalogue::{close_placement, place_namespace, put_layout};
 pub(crate) use close_producer::close_producer;

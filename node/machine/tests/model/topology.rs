@@ -42,8 +42,8 @@ pub const CASES: [&str; 9] = [
 pub enum Twist {
     /// With a limit on messages and one on bytes, and whether they reject.
     Options(QueueOptions, (u64, u64, bool)),
-    /// A role, a priority, and whether the consumer discards what it parks.
-    Role(i32, i32, bool),
+    /// A role, a priority, whether the consumer discards what it parks, and whether it attaches once.
+    Role(i32, i32, bool, bool),
     /// Replaces the options of an existing queue.
     Replace(Box<Twist>),
     /// Exchanges and routing keys for the messages in turn, and a tolerance.
@@ -168,8 +168,8 @@ pub fn op() -> impl Strategy<Value = Input> {
     let attach = (0..12u8, place(), any::<bool>()).prop_map(|(session, (queue, sub), is_default)| {
         Input::Attach { session, place: (queue, if is_default { 0 } else { sub }), credit: 3 }
     });
-    let role = (select(&[0, 0, 0, 1, 2, 3][..]), -1..2, any::<bool>())
-        .prop_map(|(role, priority, discards)| Twist::Role(role, priority, discards));
+    let role = (select(&[0, 0, 0, 1, 2, 3][..]), -1..2, any::<bool>(), any::<bool>())
+        .prop_map(|(role, priority, discards, once)| Twist::Role(role, priority, discards, once));
     let twisted = prop_oneof![4 => (sending, via), 1 => (create, prop_oneof![options(), options().prop_map(|twist| Twist::Replace(twist.into()))]), 2 => (attach, role)];
     prop_oneof![7 => twisted.prop_map(|both| Input::Twisted(both.into())), 2 => routing(), 1 => ending()]
 }
@@ -193,8 +193,9 @@ impl Twist {
                 Op::DeclareQueue(declare) => Op::DeclareQueue(DeclareQueue { replace: true, ..declare }),
                 other => other,
             },
-            (Self::Role(role, priority, discards), Op::Attach(mut attach)) => {
+            (Self::Role(role, priority, discards, once), Op::Attach(mut attach)) => {
                 (attach.role, attach.priority, attach.discards) = (*role, *priority, *discards);
+                attach.once = *once;
                 Op::Attach(attach)
             }
             (Self::Via(..), Op::Publish(Publish { queue, lengths, messages, attributes, .. })) => {

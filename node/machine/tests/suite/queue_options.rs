@@ -39,6 +39,20 @@ fn offer(world: &mut World, bodies: &[&str]) -> Result<Reply, Refusal> {
 }
 
 #[test]
+fn consumer_that_attaches_once_loses_its_credit_only_if_that_entry_leases_messages() {
+    let attach =
+        || Attach { queue: "jobs".into(), session: holder(1), credit: 3, once: true, ..Attach::default() };
+    for (before, expected) in [(&["a"][..], vec![1]), (&[], vec![1, 2])] {
+        let world = &mut world(QueueSettings::default(), QueueOptions::default());
+        before.iter().for_each(|body| _ = world.publish(&[body]));
+        world.one(Op::Attach(attach())).expect("it attaches");
+        world.publish(&["b"]);
+        world.publish(&["c"]);
+        assert_eq!(positions(&world.got()), expected);
+    }
+}
+
+#[test]
 fn length_limit_does_not_drop_leased_or_immediately_deliverable_messages() {
     let world = &mut limited(2, 0, OnFull::DropOldest);
     world.attach(1, 3);

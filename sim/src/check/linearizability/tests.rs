@@ -213,6 +213,7 @@ fn day() -> Day {
         role: 0,
         priority: 0,
         discards: false,
+        once: false,
         credit_bytes: 0,
     };
     let call = Call::Attach { queue: "q".into(), credit: 2, session_timeout_ms: 0 };
