@@ -1,10 +1,12 @@
 //! Starts the servers of a node's three ports.
 
 use futures::stream::select;
-use quorate_raft::service::PeerApi;
-use quorate_raft::transport::Listener;
+use futures::{FutureExt as _, StreamExt as _};
+use quorate_raft::service::{PeerApi, Port as PeerPort};
+use quorate_raft::transport::{BoxedIo, Listener};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 
 use crate::components::Components;
 use crate::config::{Config, is_loopback, split_addr};
@@ -68,12 +70,12 @@ pub(crate) async fn start(
     let of_http = http::incoming(listeners.http, of_http, of_clients.clone());
     let (local, of_gateways) = Local::new(of_clients.clone());
     let to_grpc = select(to_grpc, of_gateways);
-    let of_nodes =
-        quorate_raft::service::router(peer_api.clone()).add_service(directory::server(service.clone()));
+    let of_nodes = PeerPort::new(peer_api.clone(), Routes::new(directory::server(service.clone())));
+    let of_nodes = of_nodes.serve(peers.map(|io| Box::new(io) as BoxedIo).boxed(), stop.clone());
     let servers = vec![
         http::serve(routes, select(of_http, to_http), stop.clone()),
         listen::serve(grpc, select(listen::incoming(listeners.clients, of_clients), to_grpc), stop.clone()),
-        listen::serve(of_nodes, peers, stop.clone()),
+        tokio::spawn(listen::until_cut(stop.clone(), of_nodes.map(Ok))),
     ];
     Ok((servers, local, budget))
 }

@@ -6,6 +6,7 @@
 //! of `quorate-proto`: [`network`] is outbound, [`service`] inbound and [`snapshot`] both.
 
 mod addresses;
+mod append_codec;
 mod arriving;
 mod clocks;
 mod digest_check;
@@ -33,6 +34,7 @@ mod replica;
 mod reports;
 mod resets;
 mod retention;
+mod runtime;
 pub mod service;
 mod settings;
 mod snapshot;

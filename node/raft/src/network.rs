@@ -4,6 +4,7 @@
 //! bulk data cannot delay them, and snapshots use a third.
 
 mod abort_on_drop;
+mod append_call;
 mod greeting;
 mod notices;
 mod problem;
@@ -163,6 +164,7 @@ pub struct Connection {
     target: u64,
     peer: Peer,
     purpose: Purpose,
+    channel: Channel,
     client: PeerClient<Channel>,
     greeting: Greeting,
     problem: Problem,
@@ -184,8 +186,9 @@ impl Connections {
                 None => created_with.peer_addr.clone(),
             }
         });
-        let client = peers::client_of(&self.0.transport, addr);
-        Connection { shared: self.0.clone(), target, peer: peer.clone(), purpose, client, greeting, problem }
+        let channel = peers::channel(&self.0.transport, addr);
+        let (shared, client) = (self.0.clone(), peers::client_on(channel.clone()));
+        Connection { shared, target, peer: peer.clone(), purpose, channel, client, greeting, problem }
     }
 }
 
@@ -339,7 +342,7 @@ impl Connection {
         let (ends, name) = (shared.clone(), self.peer.name.clone());
         let input = input.take_while(move |request| futures::future::ready(ends.can_send(request, &name)));
         let (requests, guard) = abortable(input.map(move |request| append_to_wire(request, route.take())));
-        let answers = self.client.append(requests).await.map_err(|s| rpc_error(&s))?.into_inner();
+        let answers = append_call::append(self.channel.clone(), requests).await.map_err(|s| rpc_error(&s))?;
         if !self.greeting.is_of_this_connection() {
             return Err(incomplete("the connection changed after the handshake"));
         }

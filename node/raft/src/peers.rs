@@ -12,11 +12,11 @@ use quorate_machine::limits::{ENTRY_BYTES_MAX, PUBLISH_BYTES_MAX};
 use quorate_proto::peer::v1 as wire;
 use quorate_proto::peer::v1::peer_client::PeerClient;
 use quorate_simpoint::{Bug, buggify, planted};
-use quorate_terms::limits::FRAME_BYTES_MAX;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::addresses::Place;
 use crate::log_store::READ_BYTES_MAX;
+use crate::runtime::Executor;
 use crate::transport::Transport;
 use crate::types::{LogId, Peer, log_id_from_wire, versions_from_wire, versions_to_wire};
 
@@ -40,6 +40,8 @@ const START_LOOK_INTERVAL: Duration = Duration::from_millis(5);
 /// What an entry takes in a message besides its payload, in bytes.
 pub(crate) const ENTRY_HEAD_BYTES: usize = 64;
 
+/// An entry that arrives in one HTTP/2 frame is not copied, and most are half as long.
+pub(crate) const FRAME_BYTES_MAX: u32 = 1024 * 1024;
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 64 * 1024 * 1024;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -98,15 +100,11 @@ impl Me {
 /// A client of the peer API at `host:port`. It connects at the first call and again after a failure.
 pub fn client(transport: &Arc<dyn Transport>, addr: &str) -> PeerClient<Channel> {
     let addr = addr.to_owned();
-    client_of(transport, Arc::new(move || addr.clone()))
+    client_on(channel(transport, Arc::new(move || addr.clone())))
 }
 
-/// A client of the peer API of a node that may move: each time that it connects, it asks for the address.
-pub(crate) fn client_of(
-    transport: &Arc<dyn Transport>,
-    addr: Arc<dyn Fn() -> String + Send + Sync>,
-) -> PeerClient<Channel> {
-    PeerClient::new(channel(transport, addr))
+pub(crate) fn client_on(channel: Channel) -> PeerClient<Channel> {
+    PeerClient::new(channel)
         .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX)
 }
@@ -119,6 +117,7 @@ pub fn channel(transport: &Arc<dyn Transport>, addr: Arc<dyn Fn() -> String + Se
         async move { connecting.await.map(TokioIo::new) }
     });
     Endpoint::from_static("http://peer")
+        .executor(Executor)
         .connect_timeout(HELLO_TIMEOUT)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)

@@ -3,39 +3,34 @@
 mod convert;
 mod in_batches;
 mod low_disk_pause;
+mod port;
+mod replicate;
 mod seats;
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt};
 use openraft::raft::TransferLeaderRequest;
 use openraft::type_config::async_runtime::watch::WatchReceiver as _;
-use prost::Message as _;
 use quorate_machine::Versions;
 use quorate_proto::peer::v1 as wire;
 use quorate_proto::peer::v1::append_response::Result as Answer;
-use quorate_proto::peer::v1::peer_server::{Peer, PeerServer};
+use quorate_proto::peer::v1::peer_server::Peer;
 use quorate_proto::peer::v1::snapshot_request::Part;
 use quorate_simpoint::buggify;
-use quorate_terms::limits::FRAME_BYTES_MAX;
 use tokio::sync::oneshot;
-use tonic::transport::Server;
-use tonic::transport::server::Router;
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 
 use crate::addresses::Place;
-use crate::peers::{CONNECTION_WINDOW_BYTES, PEER_MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES};
 use crate::replica::Replica;
 use crate::reports::report_to_wire;
 use crate::types::{Peer as NewNode, Types, log_id_from_wire, versions_to_wire, vote_from_wire};
-use crate::{digest_check, snapshot, unanswered};
+use crate::{digest_check, snapshot};
 use convert::{append_answer, append_request, incomplete, new_node, vote_request, vote_response};
-use in_batches::InBatches;
-use low_disk_pause::LowDiskPause;
 use seats::{Seat, Shared};
+
+pub use port::Port;
 
 /// What the peer API answers from. It serves from the moment the node starts: a node without an identity says
 /// so, which is how a cluster forms.
@@ -89,15 +84,6 @@ pub enum NotJoined {
     Later(String),
 }
 
-impl PeerApi {
-    /// The gRPC service.
-    pub fn into_service(self) -> PeerServer<Self> {
-        PeerServer::new(self)
-            .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX)
-    }
-}
-
 /// Whether the asking node, which was a member, is none any more. An id that has left never comes back.
 fn has_removed(replica: &Replica, asking: &wire::HelloRequest) -> bool {
     let (index, members) = replica.applied_membership();
@@ -115,19 +101,6 @@ fn leave_if_unfit(replica: &Replica, asking: &wire::HelloRequest) {
 
 fn fatal(e: impl std::fmt::Display) -> Status {
     Status::unavailable(format!("the replica has stopped: {e}"))
-}
-
-/// Calls that are open on one connection of a peer: one stream, and a few questions beside it.
-const STREAMS_PER_CONNECTION_MAX: u32 = 64;
-
-/// The peer API on a router, with windows that let a stream fill a fast link.
-pub fn router(api: PeerApi) -> Router {
-    Server::builder()
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_frame_size(FRAME_BYTES_MAX)
-        .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
-        .add_service(api.into_service())
 }
 
 #[tonic::async_trait]
@@ -233,63 +206,14 @@ impl Peer for PeerApi {
         Ok(Response::new(vote_response(answer, replica.wall_ms())))
     }
 
-    type AppendStream = Pin<Box<dyn Stream<Item = Result<wire::AppendResponse, Status>> + Send>>;
+    type AppendStream = replicate::Answers;
 
+    /// For tonic's own server. [`Port`] calls `replicate` directly.
     async fn append(
         &self,
         request: Request<Streaming<wire::AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
-        let mut requests = request.into_inner();
-        let Some(mut first) = requests.message().await? else {
-            return Ok(Response::new(futures::stream::empty().boxed()));
-        };
-        let replica = self.replica(first.route.take())?;
-        let log = replica.log().clone();
-        if buggify("raft/service/refuse_append") {
-            return Err(Status::unavailable("stream rejected (injected fault)"));
-        }
-        let gate = replica.gate().clone();
-        let (taken, answers) = unanswered::sides(log.queue_bytes_max() / 4);
-        let pause = LowDiskPause::new(replica.clone());
-        pause.pass(first.encoded_len()).await;
-        taken.take(first.encoded_len()).await;
-        let first = append_request(first, &gate)?;
-        replica.heard().note(&first.vote);
-        // A request that cannot be read ends the stream: the leader opens a new one from what was confirmed.
-        // If the program is too old for it, the gate has ended the replica. What a disk that hangs has not
-        // taken stays with the leader, or on its way here.
-        let rest = requests
-            .then(move |request| {
-                let (log, gate, taken, pause) = (log.clone(), gate.clone(), taken.clone(), pause.clone());
-                async move {
-                    let request = request?;
-                    let bytes = request.encoded_len();
-                    log.ready().await;
-                    pause.pass(bytes).await;
-                    match taken.take(bytes).await {
-                        true => append_request(request, &gate),
-                        false => Err(Status::cancelled("the leader disconnected")),
-                    }
-                }
-            })
-            .inspect(|request| {
-                let broken = |status: &Status| matches!(status.code(), Code::Cancelled | Code::Unknown);
-                if let Err(status) = request.as_ref().map_err(|status| status.clone())
-                    && !broken(&status)
-                {
-                    tracing::warn!("replication stream from the leader ended: {}", status.message());
-                }
-            })
-            .take_while(|request| futures::future::ready(request.is_ok()))
-            .filter_map(|request| futures::future::ready(request.ok()));
-        let mut batches = InBatches::default();
-        let rest = rest.map(move |request| batches.pass(request)).take_until(replica.shut_down());
-        let input = futures::stream::once(futures::future::ready(first)).chain(rest);
-        let answers = replica.raft().stream_append(input).map(move |answer| {
-            answers.answered();
-            answer.map(append_answer).map_err(fatal)
-        });
-        Ok(Response::new(answers.take_until(replica.shut_down()).boxed()))
+        self.replicate(request.into_inner()).await.map(Response::new)
     }
 
     async fn heartbeat(

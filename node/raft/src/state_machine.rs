@@ -138,6 +138,7 @@ impl StateMachine {
 
     /// What a snapshot of the flushed state would hold.
     fn current(&self) -> io::Result<SnapshotOf<Types, SnapshotData>> {
+        let _blocking = quorate_chain::blocking();
         let snapshot = self.gate.stored(self.state.as_flushed())?;
         let last_membership = members_from_bytes(&snapshot.membership())?;
         let last =

@@ -65,7 +65,7 @@ impl openraft::RaftTypeConfig for Types {
     type MembershipEdit = openraft::ChangeMembers<u64, Peer>;
     type Payload = Payload;
     type Entry = Entry;
-    type AsyncRuntime = openraft_rt_tokio::TokioRuntime;
+    type AsyncRuntime = crate::runtime::Runtime;
     type Responder<T>
         = Done<T>
     where

@@ -91,7 +91,7 @@ impl Replica {
             heard,
             resets,
             refusal: watch::Sender::new(None),
-            tasks: Mutex::new(vec![tokio::spawn(watcher)]),
+            tasks: Mutex::new(vec![quorate_chain::spawn(watcher)]), // every append wakes it on a follower
             is_shut_down: watch::Sender::new(false),
             under_way,
             arriving: Default::default(),

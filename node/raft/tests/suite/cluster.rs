@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 use quorate_machine::Versions;
 use quorate_machine::command::{Batch, Op, Publish};
 use quorate_raft::peers::Me;
-use quorate_raft::service::{LocalNode, PeerApi, router};
-use quorate_raft::transport::{BoxedIo, Tcp, Transport};
+use quorate_raft::service::{LocalNode, PeerApi, Port};
+use quorate_raft::transport::{Tcp, Transport};
 use quorate_raft::types::Peer;
 use quorate_raft::{Gate, Leadership, NotDone, Parts, Place, Replica, Settings};
 use quorate_storage::disk::{DiskRunner, Running, Threads, Volume};
@@ -184,12 +184,10 @@ impl Node {
         let api = PeerApi::new(local, Some(me), mpsc::channel(1).0, mpsc::channel(1).0);
         api.add_replica(replica.clone());
         let incoming = futures::stream::unfold(listener, |mut listener| async move {
-            let accepted: Result<BoxedIo, std::io::Error> = listener.accept().await;
-            Some((accepted, listener))
+            Some((listener.accept().await.expect("a connection"), listener))
         });
-        let server = tokio::spawn(async move {
-            let _ = router(api).serve_with_incoming(Box::pin(incoming)).await; // until it is aborted
-        });
+        let server =
+            tokio::spawn(Port::new(api, Default::default()).serve(Box::pin(incoming), Default::default()));
         let peer = Peer { name, peer_addr: addr.clone(), client_addr: addr, incarnation, versions };
         (Self { id, replica, disk, server, looking, _log: log, _dir: dir }, peer)
     }

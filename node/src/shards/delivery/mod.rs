@@ -51,7 +51,7 @@ pub fn start(parts: Parts) -> Vec<JoinHandle<()>> {
     let (due, next_deadline) = watch::channel(None);
     let until_stopped = |task: futures::future::BoxFuture<'static, ()>| {
         let stop = stop.clone();
-        tokio::spawn(async move {
+        quorate_chain::spawn(async move {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}

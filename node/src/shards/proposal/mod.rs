@@ -67,7 +67,7 @@ impl Proposer {
             gathering: Gathering::new(limits, waiting),
             in_flight: Arc::new(Semaphore::new(limits.entries_in_flight_max)),
         };
-        let task = tokio::spawn(async move {
+        let task = quorate_chain::spawn(async move {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}

@@ -185,6 +185,7 @@ impl Segment {
     /// # Errors
     /// [`Error::Disk`].
     pub fn read(&self, at: u64, len: usize) -> Result<Vec<u8>, Error> {
+        let _blocking = quorate_chain::blocking();
         let mut bytes = vec![0; len];
         self.handles()
             .and_then(|open| open.file.read_exact_at(&mut bytes, at))

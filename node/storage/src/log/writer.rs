@@ -174,7 +174,8 @@ impl Writer {
         }
         // In one tight loop: a completion that trails the one before wakes Raft's task a second time.
         let votes = batch.iter().any(|job| matches!(job, Job::Vote { .. }));
-        batch.into_iter().for_each(|job| job.finish(Ok(())));
+        let finish = || batch.into_iter().for_each(|job| job.finish(Ok(())));
+        quorate_chain::lend_thread(finish, || self.waiting.is_empty() && self.queue.is_empty());
         // Nobody waits for these. If there is no room for them, the next batch finds out.
         if votes && let Err(Failure::Fatal(error)) = self.seal() {
             return Err(self.end(error));

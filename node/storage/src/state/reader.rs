@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
+use quorate_chain::{Blocking, blocking};
 use quorate_machine::store::{Read, StoreError};
 
 use super::State;
@@ -23,14 +24,16 @@ pub struct StateReader<'a> {
     disk: Disk<'a>,
     levels: RwLockReadGuard<'a, Levels>,
     core: &'a Core,
+    _blocking: Blocking,
 }
 
 impl<'a> StateReader<'a> {
     pub(crate) fn new(core: &'a Core) -> StateReader<'a> {
+        let _blocking = blocking();
         // Recursive, so that a reader beside a writer of the same thread does not wait for the flush behind
         // both.
         let levels = core.levels.read_recursive();
-        StateReader { disk: Disk::new(core, &levels), levels, core }
+        StateReader { disk: Disk::new(core, &levels), levels, core, _blocking }
     }
 
     /// What the rows stand for.

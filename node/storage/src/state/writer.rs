@@ -4,6 +4,7 @@ use std::cell::RefCell;
 
 use bytes::Bytes;
 use parking_lot::{RwLockUpgradableReadGuard, RwLockWriteGuard};
+use quorate_chain::{Blocking, blocking};
 use quorate_machine::limits::KEY_BYTES_MAX;
 use quorate_machine::store::{Read, Store, StoreError};
 use quorate_machine::{Applied, ApplyError, Versions};
@@ -47,10 +48,12 @@ pub struct StateWriter<'a> {
     // Dropped in this order: a read transaction never outlives the hold on the levels.
     disk: Disk<'a>,
     levels: RwLockUpgradableReadGuard<'a, Levels>,
+    _blocking: Blocking,
 }
 
 impl<'a> StateWriter<'a> {
     pub(crate) fn new(state: &'a State, entry: Option<Entry>) -> StateWriter<'a> {
+        let _blocking = blocking();
         let levels = state.core.levels.upgradable_read();
         let disk = Disk::new(&state.core, &levels);
         let gaps = RefCell::new(std::mem::take(&mut *state.core.gaps.lock()));
@@ -62,6 +65,7 @@ impl<'a> StateWriter<'a> {
             last_read: RefCell::default(),
             disk,
             levels,
+            _blocking,
         }
     }
 

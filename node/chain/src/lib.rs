@@ -1,0 +1,238 @@
+//! Tokio tasks that run on the thread that woke them.
+//!
+//! A log entry passes through a dozen short tasks, and Tokio wakes another thread for most of these steps.
+//! When one *chained* task wakes another, the same thread polls that one next, without the scheduler. Code
+//! that may wait for the disk calls [`blocking`] first, which returns the waiting tasks to Tokio.
+//! See `docs/adr/014-standby.md`.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::marker::PhantomData;
+use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Wake, Waker};
+
+use futures::FutureExt as _;
+use futures::channel::oneshot;
+use futures::future::BoxFuture;
+use futures::task::AtomicWaker;
+use parking_lot::Mutex;
+use tokio::runtime::{self, Handle};
+use tokio::task::{JoinHandle, coop};
+
+/// After so many polls, the rest of a chain returns to Tokio, so that other tasks get their turn.
+const POLLS_MAX: usize = 32;
+
+thread_local! {
+    static CHAIN: RefCell<Chain> = const {
+        RefCell::new(Chain { accepts: Accepts::Nothing, ready: VecDeque::new(), blockers: 0, has_blocked: false })
+    };
+}
+
+struct Chain {
+    accepts: Accepts,
+    /// Holds each task at most once.
+    ready: VecDeque<Arc<Task>>,
+    /// The number of [`Blocking`] guards on this thread.
+    blockers: u32,
+    /// The current poll has called [`blocking`].
+    has_blocked: bool,
+}
+
+/// The tasks that may join this thread's chain.
+#[derive(Clone, Copy)]
+enum Accepts {
+    Nothing,
+    /// On a worker of this runtime.
+    Runtime(runtime::Id),
+    /// On a [lent](lend_thread) thread.
+    NonBlocking,
+}
+
+struct Task {
+    runtime: Handle,
+    /// Wakes the Tokio task that owns this one.
+    owner: AtomicWaker,
+    /// It is in a chain, or its owner was woken.
+    is_scheduled: AtomicBool,
+    /// It has called [`blocking`] before.
+    may_block: AtomicBool,
+    slot: Mutex<Slot>,
+    /// Held during a poll.
+    polling: Mutex<()>,
+}
+
+#[derive(Default)]
+struct Slot {
+    /// Empty during a poll, and after the end.
+    future: Option<BoxFuture<'static, ()>>,
+    /// Its turn came while another thread was polling it.
+    missed_turn: bool,
+    is_cancelled: bool,
+}
+
+/// Drops the future when Tokio drops the task.
+struct Owner(Arc<Task>);
+
+/// Like [`tokio::spawn`], for a task whose polls are short and that does not use Tokio's task id.
+pub fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+    let (done, mut output) = oneshot::channel();
+    let owner = Owner::new(Box::pin(async move {
+        // A panic belongs to this task's handle, not to the task whose chain polls it.
+        let result = AssertUnwindSafe(future).catch_unwind().await;
+        drop(done.send(result));
+    }));
+    tokio::spawn(poll_fn(move |cx| {
+        owner.poll(cx);
+        output.poll_unpin(cx).map(|result| match result.expect("the owner keeps the sender alive") {
+            Ok(output) => output,
+            Err(panic) => resume_unwind(panic),
+        })
+    }))
+}
+
+/// Calls `wake`, and polls the tasks that it wakes on this thread while `is_idle` holds. Tasks that have ever
+/// blocked are left to Tokio. For a thread outside the runtime, whose wake-ups would rouse two workers.
+pub fn lend_thread(wake: impl FnOnce(), is_idle: impl Fn() -> bool) {
+    run(Accepts::NonBlocking, wake, is_idle);
+}
+
+/// While the guard lives, no task waits in this thread's chain.
+pub fn blocking() -> Blocking {
+    CHAIN.with_borrow_mut(|chain| (chain.blockers, chain.has_blocked) = (chain.blockers + 1, true));
+    release();
+    Blocking(PhantomData)
+}
+
+/// See [`blocking`].
+#[must_use]
+pub struct Blocking(PhantomData<*const ()>);
+
+impl Drop for Blocking {
+    fn drop(&mut self) {
+        CHAIN.with_borrow_mut(|chain| chain.blockers -= 1);
+    }
+}
+
+/// Runs the chain that `start` begins.
+fn run(accepts: Accepts, start: impl FnOnce(), may_continue: impl Fn() -> bool) {
+    CHAIN.with_borrow_mut(|chain| chain.accepts = accepts);
+    start();
+    // On a worker the chain shares one task's budget, and Tokio's resources are not ready without one.
+    for _ in (0..POLLS_MAX).take_while(|_| may_continue() && coop::has_budget_remaining()) {
+        let Some(task) = next() else { break };
+        let _entered = matches!(accepts, Accepts::NonBlocking).then(|| task.runtime.enter());
+        task.poll();
+    }
+    CHAIN.with_borrow_mut(|chain| chain.accepts = Accepts::Nothing);
+    release();
+}
+
+fn next() -> Option<Arc<Task>> {
+    CHAIN.with_borrow_mut(|chain| chain.ready.pop_front())
+}
+
+/// Returns the waiting tasks to Tokio.
+fn release() {
+    while let Some(task) = next() {
+        task.owner.wake();
+    }
+}
+
+impl Owner {
+    fn new(future: BoxFuture<'static, ()>) -> Self {
+        Self(Arc::new(Task {
+            runtime: Handle::current(),
+            owner: AtomicWaker::new(),
+            is_scheduled: AtomicBool::new(true),
+            slot: Mutex::new(Slot { future: Some(future), ..Slot::default() }),
+            may_block: AtomicBool::new(false),
+            polling: Mutex::new(()),
+        }))
+    }
+
+    /// Runs a chain that starts with the own task.
+    fn poll(&self, cx: &Context<'_>) {
+        let first = &self.0;
+        first.owner.register(cx.waker());
+        if first.is_scheduled.load(Ordering::Acquire) {
+            run(Accepts::Runtime(first.runtime.id()), || first.poll(), || true);
+        }
+    }
+}
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        let mut slot = self.0.slot.lock();
+        slot.is_cancelled = true;
+        let future = slot.future.take();
+        drop(slot);
+        drop(future);
+        // A poll on another thread must end before the runtime shuts its timers down.
+        drop(self.0.polling.lock());
+    }
+}
+
+impl Task {
+    fn poll(self: &Arc<Self>) {
+        // A swap, so that the poll sees the writes of a waker that found the flag set.
+        self.is_scheduled.swap(false, Ordering::AcqRel);
+        let mut slot = self.slot.lock();
+        let Some(mut future) = slot.future.take() else {
+            slot.missed_turn = true;
+            return;
+        };
+        let _polling = self.polling.lock();
+        drop(slot);
+        let waker = Waker::from(self.clone());
+        CHAIN.with_borrow_mut(|chain| chain.has_blocked = false);
+        let is_ready = future.poll_unpin(&mut Context::from_waker(&waker)).is_ready();
+        if CHAIN.with_borrow(|chain| chain.has_blocked) {
+            self.may_block.store(true, Ordering::Relaxed);
+        }
+        let mut slot = self.slot.lock();
+        if is_ready || slot.is_cancelled {
+            drop(slot);
+            return drop(future);
+        }
+        slot.future = Some(future);
+        if std::mem::take(&mut slot.missed_turn) {
+            drop(slot);
+            waker.wake();
+        }
+    }
+}
+
+impl Wake for Task {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        if self.is_scheduled.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        // `try_with`, because a thread that is exiting may still wake a task.
+        let is_chained = CHAIN.try_with(|chain| {
+            let chain = &mut *chain.borrow_mut();
+            let is_open = chain.blockers == 0
+                && match chain.accepts {
+                    Accepts::Nothing => false,
+                    Accepts::Runtime(id) => id == self.runtime.id(),
+                    Accepts::NonBlocking => !self.may_block.load(Ordering::Relaxed),
+                };
+            if is_open {
+                chain.ready.push_back(self.clone());
+            }
+            is_open
+        });
+        if is_chained != Ok(true) {
+            self.owner.wake();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

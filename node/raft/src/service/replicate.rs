@@ -1,0 +1,75 @@
+//! The follower's end of a replication stream.
+
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
+use prost::Message as _;
+use quorate_proto::peer::v1 as wire;
+use quorate_simpoint::buggify;
+use tonic::{Code, Status};
+
+use super::convert::{append_answer, append_request};
+use super::in_batches::InBatches;
+use super::low_disk_pause::LowDiskPause;
+use super::{PeerApi, fatal};
+use crate::unanswered;
+
+pub(super) type Answers = BoxStream<'static, Result<wire::AppendResponse, Status>>;
+
+impl PeerApi {
+    /// Passes the requests to the replica that the first one names.
+    pub(super) async fn replicate(
+        &self,
+        mut requests: impl Stream<Item = Result<wire::AppendRequest, Status>> + Send + Unpin + 'static,
+    ) -> Result<Answers, Status> {
+        let Some(mut first) = requests.try_next().await? else {
+            return Ok(futures::stream::empty().boxed());
+        };
+        let replica = self.replica(first.route.take())?;
+        let log = replica.log().clone();
+        if buggify("raft/replicate/refuse_append") {
+            return Err(Status::unavailable("stream rejected (injected fault)"));
+        }
+        let gate = replica.gate().clone();
+        let (taken, answers) = unanswered::sides(log.queue_bytes_max() / 4);
+        let pause = LowDiskPause::new(replica.clone());
+        pause.pass(first.encoded_len()).await;
+        taken.take(first.encoded_len()).await;
+        let first = append_request(first, &gate)?;
+        replica.heard().note(&first.vote);
+        // A request that cannot be read ends the stream: the leader opens a new one from what was confirmed.
+        // If the program is too old for it, the gate has ended the replica. What a disk that hangs has not
+        // taken stays with the leader, or on its way here.
+        let rest = requests
+            .then(move |request| {
+                let (log, gate, taken, pause) = (log.clone(), gate.clone(), taken.clone(), pause.clone());
+                async move {
+                    let request = request?;
+                    let bytes = request.encoded_len();
+                    log.ready().await;
+                    pause.pass(bytes).await;
+                    match taken.take(bytes).await {
+                        true => append_request(request, &gate),
+                        false => Err(Status::cancelled("the leader disconnected")),
+                    }
+                }
+            })
+            .inspect(|request| {
+                let broken = |status: &Status| matches!(status.code(), Code::Cancelled | Code::Unknown);
+                if let Err(status) = request.as_ref().map_err(|status| status.clone())
+                    && !broken(&status)
+                {
+                    tracing::warn!("replication stream from the leader ended: {}", status.message());
+                }
+            })
+            .take_while(|request| futures::future::ready(request.is_ok()))
+            .filter_map(|request| futures::future::ready(request.ok()));
+        let mut batches = InBatches::default();
+        let rest = rest.map(move |request| batches.pass(request)).take_until(replica.shut_down());
+        let input = futures::stream::once(futures::future::ready(first)).chain(rest);
+        let answers = replica.raft().stream_append(input).map(move |answer| {
+            answers.answered();
+            answer.map(append_answer).map_err(fatal)
+        });
+        Ok(answers.take_until(replica.shut_down()).boxed())
+    }
+}
