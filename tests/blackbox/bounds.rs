@@ -5,10 +5,14 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
+use prost::Message as _;
 use quorate_client::{Client, Compression, SubscriptionSettings};
 use quorate_proto::v1 as wire;
 use quorate_proto::v1::consumer_client::ConsumerClient;
+use quorate_proto::v1::queues_client::QueuesClient;
 use quorate_proto::v1::receive_request::Request as Req;
+use tokio::runtime::Runtime;
+use tonic::transport::Channel;
 
 use crate::harness::{Cluster, QUORATE, runtime, s, until};
 
@@ -134,4 +138,60 @@ fn client_that_never_reads_its_connection_uses_bounded_server_memory() {
         assert!(grown < BOUND, "{queue}: the node took {} MiB", grown / MIB);
         drop(unread);
     }
+}
+
+const LARGE: usize = 8 * MIB as usize;
+/// Together four times the budget for large responses.
+const READERS: usize = 48;
+
+/// A node with one large message, its memory, and a request to follow the queue from there.
+fn one_large_message(runtime: &Runtime) -> (Cluster, u64, QueuesClient<Channel>, wire::ReadRequest) {
+    let cluster = Cluster::start(1, &[]);
+    let (client, address) = (cluster.client(s(60)), format!("http://{}", cluster.nodes()[0].client_addr));
+    let channel = runtime.block_on(async {
+        client.queues().create("q", SubscriptionSettings::default()).await.expect("a queue");
+        client.queues().set_compression("q", Compression::None).await.expect("the message keeps its size");
+        let producer = client.raw_queue("q").producer().open().await.expect("a session");
+        drop(producer.send(Bytes::from(vec![b'x'; LARGE])).await.expect("room"));
+        producer.close().await.expect("it is stored");
+        // The connection's window never limits the streams.
+        let endpoint = Channel::from_shared(address).expect("an address");
+        endpoint.initial_connection_window_size(1 << 30).connect().await.expect("a connection")
+    });
+    let request = wire::ReadRequest { queue: "q".into(), follow: true, ..Default::default() };
+    let before = anonymous(cluster.nodes()[0].pid());
+    (cluster, before, QueuesClient::new(channel).max_decoding_message_size(usize::MAX), request)
+}
+
+#[test]
+fn unread_last_responses_count_against_the_send_budget() {
+    let runtime = runtime();
+    let (_cluster, _, mut queues, request) = one_large_message(&runtime);
+    let _unread = runtime.block_on(async {
+        let mut unread = Vec::new();
+        for _ in 0..READERS {
+            unread.push(queues.read(request.clone()).await.expect("a stream"));
+        }
+        unread
+    });
+    let peek = wire::PeekRequest { queue: "q".into(), count: 1, ..Default::default() };
+    let refused = until("a full budget", s(20), || runtime.block_on(queues.peek(peek.clone())).err());
+    assert_eq!(refused.code(), tonic::Code::ResourceExhausted, "{refused}");
+}
+
+#[test]
+fn idle_streams_do_not_keep_the_memory_of_a_large_message() {
+    let runtime = runtime();
+    let (cluster, before, mut queues, request) = one_large_message(&runtime);
+    let _idle = runtime.block_on(async {
+        let mut idle = Vec::new();
+        for _ in 0..READERS {
+            let mut stream = queues.read(request.clone()).await.expect("a stream").into_inner();
+            while stream.message().await.expect("a part").expect("it follows").encoded_len() < LARGE {}
+            idle.push(stream);
+        }
+        idle
+    });
+    let grown = anonymous(cluster.nodes()[0].pid()).saturating_sub(before);
+    assert!(grown < BOUND, "the node took {} MiB", grown / MIB);
 }

@@ -32,7 +32,7 @@ const SHORT_BUDGET_BYTES: usize = 128 * 1024 * 1024;
 /// Room for what is long, in bytes. What one namespace leaves of it holds the longest message.
 const LONG_BUDGET_BYTES: usize = 96 * 1024 * 1024;
 /// Everything takes at least so much: where a client takes nothing, the transport keeps some more for it.
-pub(super) const LEAST_BYTES: usize = 64 * 1024;
+pub(crate) const LEAST_BYTES: usize = 64 * 1024;
 
 /// The room of a node. Clones share it.
 #[derive(Clone)]

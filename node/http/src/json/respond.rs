@@ -31,6 +31,18 @@ pub fn large(
     Ok(reserved(content_type, bytes, permit.transpose()?))
 }
 
+/// Holds the budget as long as the memory, which even the last piece keeps whole.
+struct Reserved {
+    bytes: Bytes,
+    _permit: Option<Permit>,
+}
+
+impl AsRef<[u8]> for Reserved {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
 /// A response that already has its share of the budget.
 pub fn reserved(content_type: &'static str, bytes: Bytes, permit: Option<Permit>) -> Response {
     let head = [(CONTENT_TYPE, content_type.to_owned()), (CONTENT_LENGTH, bytes.len().to_string())];
@@ -38,9 +50,9 @@ pub fn reserved(content_type: &'static str, bytes: Bytes, permit: Option<Permit>
         return (head, bytes).into_response();
     }
     // In pieces, because the server takes the next one only when the client keeps up.
-    let pieces = (0..bytes.len()).step_by(SHORT_BYTES_MAX).map(move |from| {
-        let _held = &permit;
-        Ok::<_, Infallible>(bytes.slice(from..bytes.len().min(from + SHORT_BYTES_MAX)))
-    });
+    let bytes = Bytes::from_owner(Reserved { bytes, _permit: permit });
+    let pieces = (0..bytes.len())
+        .step_by(SHORT_BYTES_MAX)
+        .map(move |from| Ok::<_, Infallible>(bytes.slice(from..bytes.len().min(from + SHORT_BYTES_MAX))));
     (head, Body::from_stream(futures::stream::iter(pieces))).into_response()
 }

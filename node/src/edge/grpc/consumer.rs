@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::credentials::{connection, credentials};
 use super::status::Failure;
-use super::{Api, convert, requests, settings};
+use super::{Api, convert, large_stream, requests, settings};
 use crate::service::consume::{self, Delivery, Event, Urgency};
 use crate::service::settle;
 
@@ -39,7 +39,7 @@ impl Consumer for Api {
                 Err(ended) => Err(Failure::from(ended).into()),
             }
         });
-        Ok(Response::new(Box::pin(responses)))
+        Ok(large_stream::response(responses))
     }
 }
 

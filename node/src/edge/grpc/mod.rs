@@ -9,6 +9,7 @@ pub(crate) mod directory;
 mod forward;
 mod kafka;
 mod kv;
+mod large_stream;
 mod layout;
 mod namespaces;
 mod producer;
@@ -73,6 +74,10 @@ type Layers = Stack<MapResponseLayer<fn(Answer) -> Answer>, Stack<Forwarder, Sta
 /// All services, each a trait that this implements.
 #[derive(Clone)]
 pub struct Api(Service);
+
+fn finish(answer: Answer) -> Answer {
+    status::with_reason(large_stream::replace_body(answer))
+}
 
 /// The requests of a stream as the service takes them. Ends when the client is gone; what cannot be read is
 /// told.
@@ -151,7 +156,7 @@ impl Api {
             .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
             .layer(half_read)
             .layer(forwarder)
-            .layer(MapResponseLayer::new(status::with_reason as fn(Answer) -> Answer))
+            .layer(MapResponseLayer::new(finish as fn(Answer) -> Answer))
             .add_service(health_service)
             .add_service(reflection)
             .add_service(ProducerServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))

@@ -31,7 +31,7 @@ impl Queues for Api {
             let _held = &share;
             page.map(part_out).map_err(|e| Failure::from(e).into())
         });
-        Ok(Response::new(Box::pin(parts)))
+        Ok(super::large_stream::response(parts))
     }
 
     async fn create(

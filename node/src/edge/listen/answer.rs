@@ -3,16 +3,19 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::channel::oneshot;
 use http::Response;
-use http_body::{Frame, SizeHint};
+use http_body::{Body as _, Frame, SizeHint};
+use quorate_terms::limits::FRAME_BYTES_MAX;
 use tonic::Status;
 use tonic::body::Body;
 
 use super::slots::Call;
-use crate::service::send_budget::{Permit, SendBudget, Taker};
+use crate::service::send_budget::{LEAST_BYTES, Permit, SendBudget, Taker};
 
 /// The room of an answer that is one message, among the extensions of its response.
 #[derive(Clone)]
@@ -36,6 +39,22 @@ pub(in crate::edge) struct Taken {
     handed: bool,
     /// Until the client has taken it.
     permit: Option<Whole>,
+    /// The part of a large frame that the transport has not been given yet.
+    rest: Bytes,
+    /// Completes when the transport has dropped all of that frame.
+    written: Option<oneshot::Receiver<()>>,
+}
+
+/// A large frame, which signals when it is dropped.
+struct Tracked {
+    data: Bytes,
+    _dropped: oneshot::Sender<()>,
+}
+
+impl AsRef<[u8]> for Tracked {
+    fn as_ref(&self) -> &[u8] {
+        &self.data
+    }
 }
 
 impl Taken {
@@ -50,7 +69,37 @@ impl Taken {
             let slot = Arc::clone(call.slot());
             send_budget.taker(move || slot.end())
         });
-        answer.map(|body| Body::new(Self { body, _call: call, taker, handed: false, permit }))
+        let (rest, written) = Default::default();
+        answer.map(|body| Body::new(Self { body, _call: call, taker, handed: false, permit, rest, written }))
+    }
+
+    /// hyper asks for the next frame as soon as it has queued one, however large. Polling the body releases
+    /// the last frame's budget, so that waits until a large frame is written. Its pieces show progress.
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        if self.rest.is_empty() {
+            if let Some(written) = &mut self.written {
+                let _ = ready!(written.poll_unpin(cx));
+                self.written = None;
+            }
+            if self.handed {
+                self.permit = None;
+            }
+            match ready!(Pin::new(&mut self.body).poll_frame(cx)).map(|frame| frame.map(Frame::into_data)) {
+                Some(Ok(Ok(data))) if data.len() > LEAST_BYTES => {
+                    let (_dropped, written) = oneshot::channel();
+                    (self.rest, self.written) =
+                        (Bytes::from_owner(Tracked { data, _dropped }), Some(written));
+                }
+                other => {
+                    return Poll::Ready(other.map(|it| it.map(|it| it.map_or_else(|it| it, Frame::data))));
+                }
+            }
+        }
+        let piece = match self.rest.len() > FRAME_BYTES_MAX as usize {
+            true => self.rest.split_to(FRAME_BYTES_MAX as usize),
+            false => std::mem::take(&mut self.rest),
+        };
+        Poll::Ready(Some(Ok(Frame::data(piece))))
     }
 }
 
@@ -58,15 +107,14 @@ impl http_body::Body for Taken {
     type Data = Bytes;
     type Error = Status;
 
-    /// The transport asks for more when the client has taken nearly all that it was handed.
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        if self.handed {
-            self.permit = None;
+        let frame = self.poll_next(cx);
+        if frame.is_pending() && self.written.is_some() {
+            return frame;
         }
-        let frame = Pin::new(&mut self.body).poll_frame(cx);
         self.handed = matches!(frame, Poll::Ready(Some(_)));
         match &self.taker {
             Some(taker) if self.handed => taker.handed(),
@@ -77,10 +125,10 @@ impl http_body::Body for Taken {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        self.written.is_none() && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
+        if self.rest.is_empty() { self.body.size_hint() } else { SizeHint::default() }
     }
 }

@@ -1,0 +1,83 @@
+//! Encodes response streams whose messages may be large. tonic's encoder keeps its buffer for the life of a
+//! stream, so every idle consumer would hold as much memory as the largest message that it ever got.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt as _};
+use http::HeaderMap;
+use http_body::Frame;
+use parking_lot::Mutex;
+use prost::Message;
+use tonic::body::Body;
+use tonic::{Response, Status};
+
+/// Messages that are ready share a frame until it has so many bytes.
+const GATHERED_BYTES: usize = 32 * 1024;
+/// gRPC's compression flag and length.
+const PREFIX_BYTES: usize = 5;
+
+/// Carries the real body past tonic, among the response's extensions.
+#[derive(Clone)]
+struct Replacement(Arc<Mutex<Option<Body>>>);
+
+struct Encoded<T> {
+    /// `None` after the end.
+    messages: Option<BoxStream<'static, Result<T, Status>>>,
+    /// Follows the last data.
+    status: Option<Status>,
+}
+
+/// A response with these messages, once [`replace_body`] has seen it.
+pub(super) fn response<T: Message + 'static>(
+    messages: impl Stream<Item = Result<T, Status>> + Send + 'static,
+) -> Response<BoxStream<'static, Result<T, Status>>> {
+    let body = Body::new(Encoded { messages: Some(messages.boxed()), status: None });
+    let mut response = Response::new(futures::stream::empty().boxed());
+    response.extensions_mut().insert(Replacement(Arc::new(Mutex::new(Some(body)))));
+    response
+}
+
+pub(super) fn replace_body(mut response: http::Response<Body>) -> http::Response<Body> {
+    let replacement = response.extensions_mut().remove::<Replacement>().and_then(|it| it.0.lock().take());
+    response.map(|body| replacement.unwrap_or(body))
+}
+
+impl<T: Message> http_body::Body for Encoded<T> {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let mut data = BytesMut::new();
+        while let Some(messages) = self.messages.as_mut().filter(|_| data.len() < GATHERED_BYTES) {
+            match messages.poll_next_unpin(cx) {
+                Poll::Ready(Some(Ok(message))) => {
+                    let length = message.encoded_len();
+                    data.reserve(PREFIX_BYTES + length);
+                    data.put_u8(0);
+                    data.put_u32(length as u32); // a response has little more than one message of 16 MiB
+                    message.encode_raw(&mut data);
+                }
+                Poll::Ready(end) => {
+                    self.status = Some(end.and_then(Result::err).unwrap_or_else(|| Status::ok("")));
+                    self.messages = None;
+                }
+                Poll::Pending if data.is_empty() => return Poll::Pending,
+                Poll::Pending => break,
+            }
+        }
+        if !data.is_empty() {
+            return Poll::Ready(Some(Ok(Frame::data(data.freeze()))));
+        }
+        Poll::Ready(self.status.take().map(|status| {
+            let mut trailers = HeaderMap::new();
+            status.add_header(&mut trailers).map(|()| Frame::trailers(trailers))
+        }))
+    }
+}
