@@ -4,12 +4,12 @@ set -uo pipefail
 
 bench=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 quorate=${QUORATE:-$bench/../target/release/quorate}
-backlog=1000000 idle=10000 seconds=5 runs=3
+backlog=1000000 idle=10000 seconds=5 runs=3 rows=${ROWS:-backlog cold restarts idle}
 
 # shellcheck source=bench/servers.sh
 source "$bench/servers.sh"
 
-usage() { echo "usage: bench/alone.sh [--runs 3] [--seconds 5] [--backlog 1000000] [--idle 10000]"; }
+usage() { echo "usage: [ROWS='$rows'] bench/alone.sh [--runs 3] [--seconds 5] [--backlog 1000000] [--idle 10000]"; }
 
 read_numbers "runs seconds backlog idle" "$@"
 
@@ -61,8 +61,8 @@ measure_backlog() {
     kill "$watcher"
     wait "$watcher" 2>/dev/null
     watcher=
-    echo "| a backlog of $backlog messages of 1 KiB drained by 8 consumers, msgs/s | $rate |"
-    echo "| … anonymous memory of a node at most, MB | $(<"$scratch/memory") |"
+    echo "| Backlog drained by 8 consumers, messages/s | $rate |"
+    echo "| Peak anonymous memory per node, MiB | $(<"$scratch/memory") |"
 }
 
 now_ms() { date +%s%3N; }
@@ -110,8 +110,8 @@ measure_restarts() {
         restart leader
     done
     for role in follower leader; do
-        echo "| restart of the $role with that backlog, ms until it is ready | $(median <"$scratch/ready.$role") |"
-        echo "| … ms until it has applied what was there | $(median <"$scratch/applied.$role") |"
+        echo "| Restart of the $role: ready after, ms | $(median <"$scratch/ready.$role") |"
+        echo "| Restart of the $role: caught up after, ms | $(median <"$scratch/applied.$role") |"
     done
 }
 
@@ -163,15 +163,15 @@ measure_idle_queues() {
 median() { sort -n | awk '{ v[NR] = $1 } END { print NR % 2 ? v[(NR + 1) / 2] : (v[NR / 2] + v[NR / 2 + 1]) / 2 }'; }
 
 start quorate || exit 1
-echo "| what | figure |"
+echo "| Measurement | Result |"
 echo "|---|---|"
-measure_backlog
+[[ $rows != *backlog* ]] || measure_backlog
 # Another one that stays, for the restarts.
-"$quorate" queue create backlog --endpoint "$(quorate_endpoints)" >/dev/null
+"$quorate" queue create backlog --compression none --endpoint "$(quorate_endpoints)" >/dev/null
 awk -v line="$(head -c 768 /dev/urandom | base64 -w 0)" -v lines="$backlog" \
     'BEGIN { for (i = 0; i < lines; i++) print line }' |
     "$quorate" publish backlog --file - --endpoint "$(quorate_endpoints)" >/dev/null || exit 1
-measure_cold
-measure_restarts
+[[ $rows != *cold* ]] || measure_cold
+[[ $rows != *restarts* ]] || measure_restarts
 "$quorate" queue delete backlog --endpoint "$(quorate_endpoints)" >/dev/null
-measure_idle_queues
+[[ $rows != *idle* ]] || measure_idle_queues

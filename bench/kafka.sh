@@ -53,4 +53,4 @@ jq -rs 'def median(f): map(f) | sort | .[length / 2 | floor];
     (group_by(-.bytes)[] | "| \(.[0].bytes) | \(median(.publish)) | \(median(.produce)) (\(ratio(.produce / .publish)))"
         + " | \(median(.idempotent)) (\(ratio(.idempotent / .publish)))"
         + " | \(median(.receive)) | \(median(.fetch)) (\(ratio(.fetch / .receive))) |")' "$scratch/rates"
-jq -rs '"\nLongest pause of a producer when the leader is killed, in ms: \(map(.pause_ms) | sort | join(", "))"' "$scratch/pauses"
+jq -rs '"\nPause of a producer when the leader is killed, for each run: \(map(.pause_ms) | sort | join(", ")) ms."' "$scratch/pauses"

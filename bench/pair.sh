@@ -15,7 +15,7 @@ usage() {
 usage: [ROWS='ROW…'] bench/pair.sh PROGRAM… [--runs 5] [--seconds 5]
 
 Ratios are to the first program. The rows: $rows
-Only on request: transact transact-2000 publish-json pipeline-json keyed-json
+Only on request: single transact transact-2000 publish-json pipeline-json keyed-json
 END
 }
 
@@ -41,6 +41,7 @@ work() {
     publish-json) echo publish --producers 16 --body json ;;
     pipeline-json) echo pipeline --body json ;;
     keyed-json) echo pipeline --body json --keys 10000 ;;
+    single) echo pipeline --producers 64 --consumers 64 --window 1 ;;
     transact-2000) echo transact --rate 2000 ;;
     publish-100) echo publish --producers 16 --size 100 ;;
     publish-1k | publish-16k) echo publish --producers 16 --size "${1//[^0-9]/}KiB" ;;

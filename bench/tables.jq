@@ -6,29 +6,29 @@ def ms: if . == null then null else . / 1000 end;
 
 # What stands in the first table: a row of the measurement, its name, its unit, and whether more is better.
 def figures: [
-  { row: "publish-1k", name: "publish, 1 KiB, 16 producers × 256 in flight", unit: "msgs/s" },
-  { row: "publish-100", name: "publish, 100 B, 16 × 256", unit: "msgs/s" },
-  { row: "publish-16k", name: "publish, 16 KiB, 16 × 256", unit: "msgs/s" },
-  { row: "pipeline", name: "publish, consume, ack, 1 KiB, 8 + 8, one queue", unit: "msgs/s" },
-  { row: "pipeline", name: "… end to end p99, at most 20,000 waiting", unit: "ms", of: ["end_to_end_us", "p99"] },
-  { row: "pipeline-2000", name: "the same at 2,000/s: end to end p50", unit: "ms", of: ["end_to_end_us", "p50"] },
-  { row: "pipeline-2000", name: "… end to end p99", unit: "ms", of: ["end_to_end_us", "p99"] },
-  { row: "one-in-flight", name: "publish, one in flight: confirm p50", unit: "ms", of: ["confirm_us", "p50"] },
-  { row: "kill-leader", name: "gap seen when the leader's process is killed", unit: "ms", of: ["gap_ms"] },
-  { row: "silent-leader", name: "gap seen when the leader's process is stopped", unit: "ms", of: ["gap_ms"] },
-  { row: "drain", name: "a backlog is drained, 1 KiB, 8 consumers", unit: "msgs/s" }
+  { row: "publish-1k", name: "Publish 1 KiB", unit: "messages/s" },
+  { row: "publish-100", name: "Publish 100 B", unit: "messages/s" },
+  { row: "publish-16k", name: "Publish 16 KiB", unit: "messages/s" },
+  { row: "pipeline", name: "Pipeline", unit: "messages/s" },
+  { row: "pipeline", name: "Pipeline, p99 latency", unit: "ms", of: ["end_to_end_us", "p99"] },
+  { row: "pipeline-2000", name: "Pipeline at 2,000/s, p50 latency", unit: "ms", of: ["end_to_end_us", "p50"] },
+  { row: "pipeline-2000", name: "Pipeline at 2,000/s, p99 latency", unit: "ms", of: ["end_to_end_us", "p99"] },
+  { row: "one-in-flight", name: "One publish in flight, p50 latency", unit: "ms", of: ["confirm_us", "p50"] },
+  { row: "kill-leader", name: "Gap when the leader is killed", unit: "ms", of: ["gap_ms"] },
+  { row: "silent-leader", name: "Gap when the leader is unresponsive", unit: "ms", of: ["gap_ms"] },
+  { row: "drain", name: "Drain a backlog", unit: "messages/s" }
 ];
 
 def figure($of): if $of == null then .msgs_per_second elif $of == ["gap_ms"] then .gap_ms else getpath($of) | ms end;
 
 def costs: [
-  { row: "publish-1k", name: "published, 1 KiB" },
-  { row: "publish-100", name: "published, 100 B" },
-  { row: "publish-16k", name: "published, 16 KiB" },
-  { row: "pipeline", name: "published, consumed, acknowledged, 1 KiB" },
-  { row: "pipeline-2000", name: "the same at 2,000/s" },
-  { row: "one-in-flight", name: "published, one in flight" },
-  { row: "drain", name: "consumed, acknowledged" }
+  { row: "publish-1k", name: "Publish 1 KiB" },
+  { row: "publish-100", name: "Publish 100 B" },
+  { row: "publish-16k", name: "Publish 16 KiB" },
+  { row: "pipeline", name: "Pipeline" },
+  { row: "pipeline-2000", name: "Pipeline at 2,000/s" },
+  { row: "one-in-flight", name: "One publish in flight" },
+  { row: "drain", name: "Drain a backlog" }
 ];
 
 # The lines that count: a run that failed or lost something has no rate.
@@ -52,15 +52,15 @@ def good($source; $row; $broker):
   def head($first; $more):
     ([$first] + $peers + [$compared[] | "quorate : \(.)"] + $more) | row, (map("---") | row);
   ($peers | index("quorate") != null) as $check
-| head("median (least–greatest)"; if $check then ["`quorate bench`"] else [] end),
+| head("Workload"; if $check then ["`quorate bench`"] else [] end),
   (figures[] as $f | table([$f]; figure($f.of); $check)),
   "",
-  head("server CPU seconds per million messages"; []),
+  head("Server CPU, µs per message"; []),
   (costs[] as $c | table([$c]; .cpu.server_seconds_per_million; false)),
   "",
   ($lines | map(select(.source == "rivals") | .cpu.foreign_cores | numbers) | median
     | if . == null then empty else "Other programs used \(pretty) cores meanwhile (median of all rows)." end),
   ($lines | map(select(.row == "disk")) | select(length > 0)
-    | "The disk took \(map(.new) | cell) MB/s into new files, and \(map(.again) | cell) over what was written before."),
+    | "The disk wrote \(map(.new) | cell) MB/s to new files, and \(map(.again) | cell) when overwriting."),
   ($lines[] | select(.failed != null or .verified != true)
     | "\n* not counted: run \(.run), \(.broker), \(.row) (\(.source)): \(.failed // .error // "\(.missing // "some") messages missing")")

@@ -43,16 +43,9 @@ const BEGINNINGS: [&str; 11] = [
 ];
 /// These take from half an hour to hours, or other brokers: they are run by hand. What they run has to be
 /// there.
-const BY_HAND: [(&str, &str); 12] = [
-    ("bench/workflow.sh", "bench/workflow.sh"),
-    ("bench/clients/run.sh", "bench/clients/run.sh"),
-    ("bench/amqp.sh", "bench/amqp.sh"),
-    ("bench/kafka.sh", "bench/kafka.sh"),
-    ("bench/scale.sh --only compression --mbit 100 --seconds 4", "bench/scale.sh"),
-    ("bench/http.sh", "bench/http.sh"),
+const BY_HAND: [(&str, &str); 5] = [
+    ("bench/all.sh", "bench/all.sh"),
     ("curl http://127.0.0.1:7402/readyz", "tests/blackbox/leadership.rs"),
-    ("bench/compare.sh", "bench/compare.sh"),
-    ("bench/alone.sh", "bench/alone.sh"),
     ("curl http://127.0.0.1:7402/metrics", "tests/blackbox/metrics.rs"),
     ("cargo bench --manifest-path bench/micro/Cargo.toml", "bench/micro/Cargo.toml"),
     ("QUORATE_CASES=1000000 cargo test -p quorate-machine --test model", "node/machine/tests/model/main.rs"),

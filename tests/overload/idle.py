@@ -32,8 +32,8 @@ async def measure(scene: Scene, method: str, count: int, seconds: float) -> None
     await open_idle(scene, method, count)
     loaded = await share(scene, seconds)
     print(
-        f"{scene.kind.name:6}{scene.held():5} {ROLES[method]:10}{loaded:7.1%} of a core"
-        f" ({empty:.1%} without them), peak {scene.watchdog.peak_mib} MiB",
+        f"| {scene.kind.name} | {scene.held():,} {ROLES[method]} | {100 * loaded:.1f} | {100 * empty:.1f}"
+        f" | {scene.watchdog.peak_mib} |",
         flush=True,
     )
 
@@ -50,6 +50,7 @@ def main() -> None:
     # HTTP/1.1 needs a connection for each, and one namespace may not get them all.
     slots = str(2 * options.count + 100)
     flags = ("--client-connections-max", slots, "--user-connections-max", slots)
+    print("| Protocol | Waiting | % of a core | Without them | Peak MiB |\n|---|---|---|---|---|")
     for name in options.protocols or kinds:
         for method in filter(kinds[name].supports, ROLES):
             load = partial(measure, method=method, count=options.count, seconds=options.seconds)

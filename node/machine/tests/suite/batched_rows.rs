@@ -1,4 +1,4 @@
-//! Rows read and written per message under load. `docs/performance.md` has the figures.
+//! Rows read and written per message under load. `docs/adr/017-batched-entries.md` has the figures.
 
 use std::cell::Cell;
 

@@ -1,0 +1,112 @@
+#!/usr/bin/env bash
+# Measures everything in docs/performance.md on one build, rewrites its tables and draws its charts.
+set -euo pipefail
+
+bench=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+root=${bench%/*} runs=3 seconds=2
+page=$root/docs/performance.md
+sections=(compare latency workflow rate queue transact storage compression small amqp kafka clients http alone idle)
+
+# shellcheck source=bench/servers.sh
+source "$bench/servers.sh"
+# shellcheck source=bench/postgres.sh
+source "$bench/postgres.sh"
+
+usage() {
+    cat <<END
+usage: [VARIABLE=VALUE…] bench/all.sh [--runs 3] [--seconds 2]
+
+Needs root and the programs listed in bench/README.md. It builds what these variables do not name:
+
+QUORATE             the server, built with --release
+QUORATE_NATIVE_DIR  the folder of the clients' native modules, built with --profile binding
+RIVALS              the load generator in bench/rivals
+END
+}
+
+check_requirements() {
+    local program missing
+    missing=$(
+        ((EUID == 0)) || echo root
+        rabbitmq_needs && nats_needs && postgres_needs
+        for program in cc curl gnuplot ip jq node perf pgrep python3 valgrind wrk; do
+            command -v $program >/dev/null || echo $program
+        done
+    )
+    [[ -z $missing ]] || { say "missing: ${missing//$'\n'/, }. See bench/README.md" && exit 1; }
+}
+
+build() {
+    [[ -n ${QUORATE:-} ]] || cargo build --release --locked
+    [[ -n ${QUORATE_NATIVE_DIR:-} ]] || cargo build --profile binding --locked -p quorate-python -p quorate-typescript
+    find_generator
+    QUORATE=$(realpath -e "${QUORATE:-target/release/quorate}")
+    export QUORATE QUORATE_BIN=$QUORATE RIVALS=$generator
+}
+
+measure() {
+    local timing=(--runs "$runs" --seconds "$seconds")
+    case $1 in
+    compare | latency | amqp | kafka | http) "$bench/$1.sh" "${timing[@]}" ;;
+    workflow) DEPTHS=128 "$bench/workflow.sh" "${timing[@]}" ;;
+    # Capped links and counts vary so little that one run is enough.
+    rate | queue | transact | storage) "$bench/scale.sh" --only "$1" --runs 1 --mbit 2 --seconds 10 ;;
+    compression) "$bench/scale.sh" --only compression --runs 1 --mbit 100 --seconds 4 ;;
+    small) "$bench/small.sh" ;;
+    clients) "$bench/clients/run.sh" "${timing[@]}" ;;
+    alone) ROWS='backlog restarts' "$bench/alone.sh" "${timing[@]}" ;;
+    idle) "$root/tests/overload/check.sh" idle --seconds 5 ;;
+    esac
+}
+
+setup() {
+    cat <<END
+| Setup | |
+|---|---|
+| Machine | $(nproc) cores of $(sed -n 's/^model name\s*: //p' /proc/cpuinfo | head -n 1), Linux $(uname -r | cut -d . -f 1,2) |
+| Brokers | RabbitMQ $(rabbitmq_version), PostgreSQL $(postgres_version), NATS $(nats-server --version | sed 's/.*v//') |
+| Clients | $(python3 --version), Node.js $(node --version | tr -d v) |
+| Runs | $runs of $seconds s for each figure, unless stated otherwise |
+END
+}
+
+# Replaces what follows each `<!-- bench: NAME -->` with that section's output, from its first table on.
+rewrite_page() {
+    awk -v results="$results" '
+        /^<!-- end -->$/ { is_old = 0 }
+        !is_old { print }
+        /^<!-- bench: [a-z]+ -->$/ {
+            is_old = 1; has_begun = 0; gap = "\n"
+            while ((getline line <(results "/" $3 ".md")) > 0) {
+                has_begun = has_begun || line ~ /^\|/
+                if (line == "") gap = "\n"
+                else if (has_begun) { print gap line; gap = "" }
+            }
+            print ""
+        }' "$page" >"$results/page"
+    cp "$results/page" "$page"
+}
+
+read_numbers "runs seconds" "$@"
+cd "$root"
+check_requirements
+build
+# Sections that this binary has completed are not repeated, so an interrupted run can be resumed.
+results=$bench/results/all-$(sha256sum <"$QUORATE" | cut -c -12)-${runs}x$seconds
+mkdir -p "$results"
+failed=()
+for section in "${sections[@]}"; do
+    [[ ! -f $results/$section.md ]] || continue
+    say "== $section"
+    if measure "$section" | tee "$results/$section.part"; then
+        mv "$results/$section.part" "$results/$section.md"
+    else
+        failed+=("$section")
+    fi
+done
+((${#failed[@]} == 0)) || { say "failed: ${failed[*]}. The page is unchanged; run again to repeat those" && exit 1; }
+setup >"$results/setup.md"
+(cd "$results" && gnuplot "$bench/charts.gnuplot")
+cp "$results"/*.svg docs/images/
+rewrite_page
+say "rewrote docs/performance.md and its charts from $results"
