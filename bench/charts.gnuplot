@@ -14,17 +14,17 @@ set linetype 2 linecolor "#d55e00" linewidth 2 pointtype 5 pointsize 0.6
 set linetype 3 linecolor "#009e73" linewidth 2 pointtype 9 pointsize 0.6
 
 set output "throughput.svg"
-set key top right
+set key outside right top
 set style data histograms
 set style fill solid noborder
+set xrange [-0.5:4.6]
 set yrange [0:*]
 set ylabel "Thousand messages per second"
-set xtics ("Publish 1 KiB" 0, "Publish 100 B" 1, "Publish 16 KiB" 2, "Pipeline" 3, "Drain" 4) scale 0
+set xtics ("Publish\n1 KiB" 0, "Publish\n100 B" 1, "Publish\n16 KiB" 2, "Pipeline" 3, "Drain" 4) scale 0
 brokers = "Quorate RabbitMQ NATS"
 plot for [i = 1:3] rows("compare", 'messages/s') using (column(2 + i) / 1000) linetype i title word(brokers, i)
 
 set output "latency.svg"
-set key outside right top
 set style data linespoints
 set logscale xy
 set autoscale
@@ -33,7 +33,7 @@ set ylabel "Publish to receipt, ms"
 set xtics (250, 1000, 4000, "16,000" 16000, "64,000" 64000) scale 1
 set xrange [200:80000]
 plot for [i = 1:3] for [p = 0:1] numbers("latency") using 2:(column(1 + 2 * i + p)) \
-    linetype i dashtype (1 + p) title word(brokers, i) . " " . word("p50 p99", 1 + p)
+    linetype i dashtype 1 + p title word(brokers, i) . " " . word("p50 p99", 1 + p)
 
 set output "scale-out.svg"
 set key inside top left
