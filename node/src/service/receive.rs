@@ -21,7 +21,7 @@ use super::consume::Delivery;
 use super::error::{CommandError, Unavailable};
 use super::kv::WAIT_MS_MAX;
 use super::send_budget::Permit;
-use super::{Context, Service, bounded, or_default};
+use super::{Context, Service, bounded, check, cost, or_default};
 use crate::shards::Shard;
 use crate::shards::delivery::{Notification, one_shot};
 
@@ -111,11 +111,19 @@ impl Service {
             ..Attach::default()
         };
         let shard = self.shard(context)?.clone();
-        let attached = self.propose(context, attach).await?;
-        let call = Call { service: self.clone(), context: context.clone(), shard, attached, source, encode };
-        let (reply, received) = oneshot::channel();
-        // A task, so that the session is cleaned up if the caller goes away.
-        self.0.streams.spawn(call.run(deadline, wanted.lease_ms, reply));
+        let command = check(context, attach.into())?;
+        let room = self.0.admission.command_permit(context.owner(), cost(&command)).await?;
+        let (service, context, (reply, received)) = (self.clone(), context.clone(), oneshot::channel());
+        // A task, so that the session is cleaned up if the caller goes away, even during the attach.
+        self.0.streams.spawn(async move {
+            match service.propose_with::<Attach>(&context, command, room).await {
+                Ok(attached) => {
+                    let call = Call { service, context, shard, attached, source, encode };
+                    call.run(deadline, wanted.lease_ms, reply).await;
+                }
+                Err(e) => drop(reply.send(Err(e))),
+            }
+        });
         received.await.unwrap_or(Err(CommandError::Unknown))
     }
 }
@@ -126,11 +134,11 @@ impl Call {
         let news = self.shard.hub.open(consumer, generation, Duration::from_millis(SESSION_TIMEOUT_MS_MIN));
         let result = tokio::select! {
             biased;
+            () = reply.closed() => Err(CommandError::Unknown),
             result = Box::pin(self.receive(news, deadline, lease_ms)) => result,
             why = self.shard.lost_leadership() => Err(why.into()),
             why = self.service.access_changed(&self.context) => Err(why.into()),
             () = self.service.0.stopping.cancelled() => Err(Unavailable::ShuttingDown.into()),
-            () = reply.closed() => Err(CommandError::Unknown),
         };
         let has_leases =
             result.as_ref().is_ok_and(|(it, _)| !it.deliveries.is_empty() && !it.is_acknowledged);

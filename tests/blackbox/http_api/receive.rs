@@ -1,5 +1,7 @@
 //! One-shot receives and their leases.
 
+use std::io::Write as _;
+use std::net::TcpStream;
 use std::thread::sleep;
 
 use serde_json::{Value, json};
@@ -35,6 +37,26 @@ fn receive_of_ready_messages_takes_one_log_entry_and_leases_nothing_later() {
     });
     // The least, because a tick may come in between.
     assert_eq!(entries.min(), Some(1));
+}
+
+#[test]
+fn caller_that_disconnects_during_the_attach_leaves_no_lease() {
+    let cluster = Cluster::start(3, &["--election-timeout", "5s"]);
+    let leader = cluster.leader();
+    let (api, node) = (api_of(&cluster, leader), &cluster.nodes()[leader]);
+    api.ok("PUT /v1/queues/q", r#"{"lease_ms":600000}"#);
+    publish(&api, 1);
+    // Without its followers, the leader cannot commit the attach.
+    let followers = || (0..3).filter(|index| *index != leader);
+    followers().for_each(|index| cluster.nodes()[index].freeze());
+    let mut socket = TcpStream::connect(&node.http_addr).expect("a connection");
+    let request = "POST /v1/queues/q/receive HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n{}";
+    socket.write_all(request.as_bytes()).expect("it is sent");
+    sleep(s(1) / 2);
+    drop(socket);
+    sleep(s(1) / 2);
+    followers().for_each(|index| cluster.nodes()[index].thaw());
+    assert_eq!(each(&receive(&api, r#"{"wait_ms":20000}"#), "body"), ["1"]);
 }
 
 #[test]
