@@ -13,13 +13,18 @@ fn run(cluster: &Cluster, line: &str) -> String {
 fn queue_with_mixed_compression_keeps_its_messages_after_a_crash_or_restore() {
     let mut cluster = Cluster::start(3, &[]);
     let lines = orders::file(2000);
-    let file = cluster.file("orders", &lines);
+    // Whole batches, because the size of a producer's batches depends on timing.
+    let messages: Vec<_> = lines.lines().map(|line| json!({ "body": line })).collect();
+    let api = Curl::new(&cluster.nodes()[0].http_addr);
+    let api = api.header("Content-Type: application/vnd.quorate.batch+json");
     run(&cluster, "queue create q --compression none");
     let mut sizes = vec![(0, 0)];
     for setting in ["none", "lz4", "zstd"] {
         run(&cluster, &format!("queue update q --compression {setting}"));
         assert_eq!(cluster.json(&["queue", "show", "q"])["compression"], setting);
-        run(&cluster, &format!("publish q --file {file}"));
+        for batch in messages.chunks(500) {
+            api.ok("POST /v1/queues/q/messages", json!({ "messages": batch }).to_string());
+        }
         sizes.push((cluster.stat("q", "bytes"), cluster.stat("q", "stored_bytes")));
     }
     let [none, lz4, zstd] = [1, 2, 3].map(|at| sizes[at].1 - sizes[at - 1].1);

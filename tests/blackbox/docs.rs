@@ -194,11 +194,12 @@ fn limits_of_commands() -> Vec<String> {
         ),
         format!("Retry delay | {} days", l::BACKOFF_MS_MAX / (24 * 60 * 60 * 1000)),
         format!(
-            "Transaction | {parts} requirements, {} ranges, {parts} cancels, {parts} parked messages, {parts} batches totalling {} messages and {} bytes, {parts} puts; {} subscriptions across its target queues",
+            "Transaction | {parts} requirements covering at most {leases} leases, {} ranges totalling {leases} messages, {parts} cancels, {parts} parked messages, {parts} batches totalling {} messages and {} bytes, {parts} puts; {} subscriptions across its target queues",
             n(l::SETTLE_RANGES_MAX),
             n(l::TRANSACTION_MESSAGES_MAX),
             n(l::PUBLISH_BYTES_MAX),
             grouped(l::TRANSACTION_REACH_MAX),
+            leases = l::SETTLE_MESSAGES_MAX,
             parts = l::TRANSACTION_PARTS_MAX
         ),
         format!("KV entry | key {} bytes, value {} KiB", l::KV_KEY_BYTES_MAX, kib(l::KV_VALUE_BYTES_MAX)),

@@ -42,13 +42,13 @@ fn offer(world: &mut World, bodies: &[&str]) -> Result<Reply, Refusal> {
 fn consumer_that_attaches_once_loses_its_credit_only_if_that_entry_leases_messages() {
     let attach =
         || Attach { queue: "jobs".into(), session: holder(1), credit: 3, once: true, ..Attach::default() };
-    for (before, expected) in [(&["a"][..], vec![1]), (&[], vec![1, 2])] {
+    for (before, expected) in [(&["a"][..], 1), (&[], 2)] {
         let world = &mut world(QueueSettings::default(), QueueOptions::default());
         before.iter().for_each(|body| _ = world.publish(&[body]));
         world.one(Op::Attach(attach())).expect("it attaches");
         world.publish(&["b"]);
         world.publish(&["c"]);
-        assert_eq!(positions(&world.got()), expected);
+        assert_eq!(world.stat().leased, expected);
     }
 }
 
