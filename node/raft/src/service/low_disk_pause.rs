@@ -2,13 +2,17 @@
 //!
 //! The leader stops sending when the disk report arrives with the next heartbeat. Until then a fast stream
 //! could use up the remaining space, and a new leader has no report at all. A completely full follower cannot
-//! receive the snapshot that it needs to catch up, so it pauses once. If the stream is still open afterwards,
-//! the leader has the report and needs this follower.
+//! receive the snapshot that it needs to catch up, so it pauses. If the stream is still open after the
+//! leader has had the report, the leader needs this follower.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
+use prost::Message as _;
+use quorate_proto::peer::v1 as wire;
 use quorate_simpoint::{Bug, planted};
 
 use crate::replica::Replica;
@@ -23,24 +27,40 @@ const HEARTBEATS: u64 = 3;
 pub(super) struct LowDiskPause {
     replica: Replica,
     was_nearly_full: Arc<AtomicBool>,
+    /// The last index and the length of each request that has passed, until the log has it and counts it.
+    passed: Arc<Mutex<VecDeque<(u64, u64)>>>,
 }
 
 impl LowDiskPause {
     pub(super) fn new(replica: Replica) -> Self {
-        Self { replica, was_nearly_full: Arc::default() }
+        Self { replica, was_nearly_full: Arc::default(), passed: Arc::default() }
     }
 
-    /// Returns when a request of so many bytes may be taken.
-    pub(super) async fn pass(&self, bytes: usize) {
+    /// Returns when the request may be taken.
+    pub(super) async fn pass(&self, request: &wire::AppendRequest) {
+        let bytes = request.encoded_len();
         if bytes <= SHORT_BYTES || planted(Bug::FullFollowerHurries) {
             return;
         }
+        let unappended = self.add(request, bytes as u64);
         let mut then = self.replica.health().report();
-        then.free_bytes = then.free_bytes.saturating_sub(bytes as u64);
+        // A pause before the report shows the shortage tells the leader nothing, so another one follows.
+        let is_reported = then.is_nearly_full(false);
+        then.free_bytes = then.free_bytes.saturating_sub(unappended);
         let is_nearly_full = then.is_nearly_full(false);
-        if !self.was_nearly_full.swap(is_nearly_full, Ordering::Relaxed) && is_nearly_full {
+        if !self.was_nearly_full.swap(is_reported, Ordering::Relaxed) && is_nearly_full {
             let heartbeat_ms = self.replica.settings().heartbeat_ms;
             tokio::time::sleep(Duration::from_millis(HEARTBEATS * heartbeat_ms)).await;
         }
+    }
+
+    /// Notes a request. Returns the bytes of those that the log does not have yet, including this one.
+    fn add(&self, request: &wire::AppendRequest, bytes: u64) -> u64 {
+        let appended = self.replica.log().last().map(|id| id.index);
+        let last = request.entries.last().and_then(|entry| entry.id).map_or(0, |id| id.index);
+        let mut passed = self.passed.lock();
+        passed.retain(|(index, _)| Some(*index) > appended);
+        passed.push_back((last, bytes));
+        passed.iter().map(|(_, bytes)| bytes).sum()
     }
 }

@@ -32,7 +32,7 @@ impl PeerApi {
         let gate = replica.gate().clone();
         let (taken, answers) = unanswered::sides(log.queue_bytes_max() / 4);
         let pause = LowDiskPause::new(replica.clone());
-        pause.pass(first.encoded_len()).await;
+        pause.pass(&first).await;
         taken.take(first.encoded_len()).await;
         let first = append_request(first, &gate)?;
         replica.heard().note(&first.vote);
@@ -46,7 +46,7 @@ impl PeerApi {
                     let request = request?;
                     let bytes = request.encoded_len();
                     log.ready().await;
-                    pause.pass(bytes).await;
+                    pause.pass(&request).await;
                     match taken.take(bytes).await {
                         true => append_request(request, &gate),
                         false => Err(Status::cancelled("the leader disconnected")),
