@@ -5,7 +5,7 @@ set -euo pipefail
 bench=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 root=${bench%/*} runs=3 seconds=2
 page=$root/docs/performance.md
-sections=(compare latency workflow rate queue transact storage compression small amqp kafka clients http alone idle)
+sections=(rate queue transact storage idle compare latency workflow compression small amqp kafka clients http alone)
 
 # shellcheck source=bench/servers.sh
 source "$bench/servers.sh"
