@@ -44,7 +44,7 @@ const BEGINNINGS: [&str; 11] = [
 /// These take from half an hour to hours, or other brokers: they are run by hand. What they run has to be
 /// there.
 const BY_HAND: [(&str, &str); 5] = [
-    ("bench/all.sh", "bench/all.sh"),
+    ("bench/all.sh --runs 2", "bench/all.sh"),
     ("curl http://127.0.0.1:7402/readyz", "tests/blackbox/leadership.rs"),
     ("curl http://127.0.0.1:7402/metrics", "tests/blackbox/metrics.rs"),
     ("cargo bench --manifest-path bench/micro/Cargo.toml", "bench/micro/Cargo.toml"),
