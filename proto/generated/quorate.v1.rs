@@ -4808,9 +4808,9 @@ pub mod commit_result {
 }
 /// A transaction within one namespace. Its parts are applied in this order:
 /// requirements, settles (acknowledgements and extensions first), cancels,
-/// parked messages, publishes, puts. Limits: 256 requirements, 256 cancels, 256
-/// parked messages, 256 publish batches with 1024 messages in total, and 256
-/// keys.
+/// parked messages, publishes, puts. Limits: 256 requirements covering 512
+/// leases, 512 settled messages, 256 cancels, 256 parked messages, 256 publish
+/// batches with 1024 messages in total, and 256 keys.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TransactRequest {
     /// Empty means "default".

@@ -57,7 +57,9 @@ impl Problem {
         // The shared hints name sessions and flags that HTTP callers do not have.
         description.action = match description.reason {
             Reason::Unauthenticated => "send `Authorization: Bearer TOKEN`, or a user and password (Basic)",
-            Reason::Unknown => "retry; with an Idempotency-Key the request takes effect only once",
+            Reason::Unknown => {
+                "retry; on routes that accept an Idempotency-Key, it makes the request take effect only once"
+            }
             Reason::NotLeader => "retry: this node could not reach the leader to forward the request",
             Reason::PartitionRequired => "add ?partition=K, for K from 0 to one less than details.partitions",
             Reason::TooFewPartitions => "ask an administrator to PUT /v1/namespaces/{name}/partitions",

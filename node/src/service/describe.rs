@@ -95,7 +95,9 @@ impl Describe for Unavailable {
                 Description::new(Reason::NoQuorum, message)
                     .action("start the other --bootstrap nodes, then retry")
             }
-            Self::ShuttingDown => Description::new(Reason::ShuttingDown, "this node is shutting down"),
+            Self::ShuttingDown => {
+                Description::new(Reason::ShuttingDown, "the node that handles the request is shutting down")
+            }
             Self::AccessChanged => Description::new(
                 Reason::AccessChanged,
                 "the user or its permissions changed during the request",
