@@ -90,6 +90,14 @@ impl<U: Message + Parts + Default> Decoder for Counted<U> {
     }
 }
 
+/// Decodes one whole message with the same limit, for callers that do their own framing.
+pub fn decode<U: Message + Parts + Default>(message: bytes::Bytes) -> Result<U, Status> {
+    if U::MAX != usize::MAX {
+        check::<U>(&message)?;
+    }
+    U::decode(message).map_err(|e| Status::internal(e.to_string()))
+}
+
 /// Refuses bytes that would become more parts than that. What cannot be read is left to the decoder.
 fn check<U: Parts>(message: &[u8]) -> Result<(), Status> {
     let most = U::MAX;

@@ -1,10 +1,13 @@
-//! Tests that a consumer that stops reading uses bounded client and server memory (guarantee P12).
+//! Tests that stalled consumers and idle streams use bounded client and server memory (guarantee P12).
 
 use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+use http_body::Frame;
+use http_body_util::{BodyExt as _, StreamBody};
 use prost::Message as _;
 use quorate_client::{Client, Compression, SubscriptionSettings};
 use quorate_proto::v1 as wire;
@@ -12,7 +15,9 @@ use quorate_proto::v1::consumer_client::ConsumerClient;
 use quorate_proto::v1::queues_client::QueuesClient;
 use quorate_proto::v1::receive_request::Request as Req;
 use tokio::runtime::Runtime;
+use tonic::body::Body;
 use tonic::transport::Channel;
+use tower::{Service as _, ServiceExt as _};
 
 use crate::harness::{Cluster, QUORATE, runtime, s, until};
 
@@ -127,8 +132,7 @@ fn client_that_never_reads_its_connection_uses_bounded_server_memory() {
                 ..Default::default()
             };
             let first = wire::ReceiveRequest { request: Some(Req::Attach(attach)) };
-            let requests =
-                futures::StreamExt::chain(futures::stream::iter([first]), futures::stream::pending());
+            let requests = stream::iter([first]).chain(stream::pending());
             ConsumerClient::new(channel).receive(requests).await.expect("a stream")
         });
         handing_out(&cluster, queue);
@@ -194,4 +198,69 @@ fn idle_streams_do_not_keep_the_memory_of_a_large_message() {
     });
     let grown = anonymous(cluster.nodes()[0].pid()).saturating_sub(before);
     assert!(grown < BOUND, "the node took {} MiB", grown / MIB);
+}
+
+/// A field that no request has, so the node skips it.
+#[derive(Clone, PartialEq, prost::Message)]
+struct Padding {
+    #[prost(bytes = "bytes", tag = "1000")]
+    bytes: Bytes,
+}
+
+/// Opens streams that each send `first` padded to a large size, read the response, and stay idle.
+fn assert_idle_request_streams_are_small<T>(path: &'static str, first: impl Fn(usize) -> T)
+where
+    T: prost::Message,
+{
+    let runtime = runtime();
+    let (cluster, before, ..) = one_large_message(&runtime);
+    let address = format!("http://{}", cluster.nodes()[0].client_addr);
+    let padding = Padding { bytes: vec![0; LARGE].into() }.encode_to_vec();
+    let _idle = runtime.block_on(async {
+        let channel = Channel::from_shared(address).expect("an address");
+        let (mut channel, mut idle) = (channel.connect().await.expect("a connection"), Vec::new());
+        for nth in 0..READERS {
+            let first = first(nth).encode_to_vec();
+            let length = (first.len() + padding.len()) as u32;
+            let message = Bytes::from([&[0][..], &length.to_be_bytes(), &first, &padding].concat());
+            let frames =
+                stream::iter([Ok::<_, tonic::Status>(Frame::data(message))]).chain(stream::pending());
+            let call = http::Request::post(path).header("content-type", "application/grpc");
+            let call = call.body(Body::new(StreamBody::new(frames))).expect("a request");
+            let response = channel.ready().await.expect("a connection").call(call).await;
+            let mut response = response.expect("a stream").into_body();
+            assert!(response.frame().await.expect("a response").expect("no error").is_data());
+            idle.push(response);
+        }
+        idle
+    });
+    let grown = anonymous(cluster.nodes()[0].pid()).saturating_sub(before);
+    assert!(grown < BOUND, "the node took {} MiB", grown / MIB);
+}
+
+#[test]
+fn idle_publish_streams_do_not_keep_the_memory_of_a_large_request() {
+    assert_idle_request_streams_are_small("/quorate.v1.Producer/Publish", |nth| {
+        let (session, holder) = (format!("{nth:016}"), format!("{nth:016}").into());
+        let open = wire::OpenProducer { session, holder, ..Default::default() };
+        wire::PublishRequest { request: Some(wire::publish_request::Request::Open(open)) }
+    });
+}
+
+#[test]
+fn idle_receive_streams_do_not_keep_the_memory_of_a_large_request() {
+    assert_idle_request_streams_are_small("/quorate.v1.Consumer/Receive", |nth| {
+        let session = format!("{nth:016}").into();
+        let attach = wire::Attach { queue: "q".into(), session, ..Default::default() };
+        wire::ReceiveRequest { request: Some(Req::Attach(attach)) }
+    });
+}
+
+#[test]
+fn idle_commit_streams_do_not_keep_the_memory_of_a_large_request() {
+    assert_idle_request_streams_are_small("/quorate.v1.Transactions/Commit", |nth| {
+        let put = wire::Put { key: format!("key-{nth}"), value: "value".into(), ..Default::default() };
+        let transaction = wire::TransactRequest { put: vec![put], ..Default::default() };
+        wire::CommitRequest { transactions: vec![transaction] }
+    });
 }

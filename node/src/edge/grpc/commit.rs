@@ -9,10 +9,11 @@ use quorate_proto::v1::commit_result::Result as Outcome;
 use quorate_terms::limits::{COMMIT_REQUESTS_MAX, COMMIT_TRANSACTIONS_MAX};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use super::Api;
 use super::credentials::Who;
+use super::request_stream::Requests;
 use super::status::Failure;
 use crate::service::Context;
 use crate::service::reason::Reason;
@@ -24,13 +25,12 @@ const IDLE: Duration = Duration::from_secs(60);
 pub(super) fn responses(
     api: Api,
     who: Who,
-    requests: Streaming<v1::CommitRequest>,
+    requests: Requests<v1::CommitRequest>,
 ) -> impl Stream<Item = Result<v1::CommitResponse, Status>> + Send {
     let ended = api.0.until_stopping();
     let requests = stream::unfold((requests, ended.clone()), |(mut requests, ended)| async move {
-        let next = ended.run_until_cancelled(tokio::time::timeout(IDLE, requests.message())).await?.ok()?;
-        let next =
-            next.transpose()?.map_err(|status| Failure::unreadable(&status).map_or(status, Status::from));
+        let next = ended.run_until_cancelled(tokio::time::timeout(IDLE, requests.next())).await?.ok()?;
+        let next = next?.map_err(|status| Failure::unreadable(&status).map_or(status, Status::from));
         Some((next, (requests, ended)))
     });
     let answer = move |request: Result<v1::CommitRequest, Status>| {

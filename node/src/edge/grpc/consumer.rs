@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 
+use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use quorate_machine::command::Attach;
 use quorate_proto::v1;
@@ -12,7 +13,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::credentials::{connection, credentials};
 use super::status::Failure;
-use super::{Api, convert, large_stream, requests, settings};
+use super::{Api, convert, large_stream, request_stream, requests, settings};
 use crate::service::consume::{self, Delivery, Event, Urgency};
 use crate::service::settle;
 
@@ -25,8 +26,8 @@ impl Consumer for Api {
         request: Request<Streaming<v1::ReceiveRequest>>,
     ) -> Result<Response<Self::ReceiveStream>, Status> {
         let (who, connection) = (credentials(&request), connection(&request));
-        let mut stream = request.into_inner();
-        let Some(Req::Attach(attach)) = stream.message().await?.and_then(|r| r.request) else {
+        let mut stream = request_stream::messages(request);
+        let Some(Req::Attach(attach)) = stream.next().await.transpose()?.and_then(|r| r.request) else {
             return Err(Failure::invalid("the first request of a receive stream must be `attach`").into());
         };
         let (context, attach) = (self.admit(&who, attach.namespace.clone()).await?, attach_in(attach));
@@ -48,6 +49,8 @@ fn attach_in(attach: v1::Attach) -> Attach {
     let v1::Attach {
         queue, subscription, session, credit, session_timeout_ms, name, credit_bytes, role, ..
     } = attach;
+    // A slice would keep the whole request in memory for as long as the stream is open.
+    let session = Bytes::copy_from_slice(&session);
     Attach {
         queue,
         subscription,

@@ -14,6 +14,7 @@ mod layout;
 mod namespaces;
 mod producer;
 mod queues;
+mod request_stream;
 mod schedules;
 mod settings;
 pub mod status;
@@ -43,9 +44,9 @@ use tokio_stream::StreamExt as _;
 use tonic::body::Body;
 use tonic::transport::Server;
 use tonic::transport::server::Router;
-use tonic::{Response, Status, Streaming};
+use tonic::{Response, Status};
 use tower::layer::util::{Identity, Stack};
-use tower::util::MapResponseLayer;
+use tower::util::{MapRequestLayer, MapResponseLayer};
 
 use super::forward::Forwarder;
 use super::listen::answer::Whole;
@@ -53,10 +54,13 @@ use super::listen::request::HalfRead;
 use crate::service::connections::{ConnectionId, Share};
 use crate::service::{Context, FIRST, Service, Target};
 use credentials::Who;
+use request_stream::Requests;
 use status::Failure;
 
 /// Largest request of a service that is sent no messages, in bytes.
 const SETTINGS_BYTES_MAX: usize = 1024 * 1024;
+/// Largest reflection request, in bytes. Its stream keeps a buffer of that size.
+const REFLECTION_BYTES_MAX: usize = 8 * 1024;
 /// What a client may send ahead, in bytes: on a call, and on a connection. As much lies here unread at worst.
 const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
@@ -66,10 +70,14 @@ const STREAMS_PER_CONNECTION_MAX: u32 = 1024;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
+type Call = http::Request<Body>;
 type Answer = http::Response<Body>;
-/// Around every service, from the outside: limits for incomplete requests, forwarding to the leader, and a
-/// reason for requests that cannot be decoded.
-type Layers = Stack<MapResponseLayer<fn(Answer) -> Answer>, Stack<Forwarder, Stack<HalfRead, Identity>>>;
+/// Around every service, from the outside: limits for incomplete requests, forwarding to the leader, a reason
+/// for requests that cannot be decoded, and the decoding of request streams.
+type Layers = Stack<
+    MapRequestLayer<fn(Call) -> Call>,
+    Stack<MapResponseLayer<fn(Answer) -> Answer>, Stack<Forwarder, Stack<HalfRead, Identity>>>,
+>;
 
 /// All services, each a trait that this implements.
 #[derive(Clone)]
@@ -82,7 +90,7 @@ fn finish(answer: Answer) -> Answer {
 /// The requests of a stream as the service takes them. Ends when the client is gone; what cannot be read is
 /// told.
 fn requests<R, T>(
-    stream: Streaming<R>,
+    stream: Requests<R>,
     read: impl Fn(R) -> Result<T, Failure>,
 ) -> impl Stream<Item = Result<T, Failure>> {
     stream.map_while(move |next| match next {
@@ -157,8 +165,9 @@ impl Api {
             .layer(half_read)
             .layer(forwarder)
             .layer(MapResponseLayer::new(finish as fn(Answer) -> Answer))
+            .layer(MapRequestLayer::new(request_stream::divert_body as fn(Call) -> Call))
             .add_service(health_service)
-            .add_service(reflection)
+            .add_service(reflection.max_decoding_message_size(REFLECTION_BYTES_MAX))
             .add_service(ProducerServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
             .add_service(
                 ConsumerServer::new(self.clone())

@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 
+use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use quorate_machine::command::OpenProducer;
 use quorate_machine::read::ProducerInfo;
@@ -13,7 +14,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::credentials::{connection, credentials};
 use super::status::Failure;
-use super::{Api, convert, requests};
+use super::{Api, convert, request_stream, requests};
 use crate::service::produce::{Answer, Batch};
 
 #[tonic::async_trait]
@@ -25,8 +26,8 @@ impl Producer for Api {
         request: Request<Streaming<v1::PublishRequest>>,
     ) -> Result<Response<Self::PublishStream>, Status> {
         let (who, connection) = (credentials(&request), connection(&request));
-        let mut stream = request.into_inner();
-        let Some(Req::Open(open)) = stream.message().await?.and_then(|r| r.request) else {
+        let mut stream = request_stream::messages(request);
+        let Some(Req::Open(open)) = stream.next().await.transpose()?.and_then(|r| r.request) else {
             return Err(Failure::invalid("the first request of a publish stream must be `open`").into());
         };
         let (context, queue) = (self.admit(&who, open.namespace.clone()).await?, open.queue.clone());
@@ -64,6 +65,8 @@ impl Producer for Api {
 /// A session that is to be opened; its namespace is the context's.
 pub(super) fn open_in(open: v1::OpenProducer) -> OpenProducer {
     let v1::OpenProducer { session, ttl_ms, holder, resume, .. } = open;
+    // A slice would keep the whole request in memory for as long as the stream is open.
+    let holder = Bytes::copy_from_slice(&holder);
     OpenProducer { session, ttl_ms, holder, resume, ..OpenProducer::default() }
 }
 

@@ -13,6 +13,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::credentials::credentials;
 use super::producer::open_in;
+use super::request_stream;
 use super::status::Failure;
 use super::{Api, commit, convert};
 use crate::service::Context;
@@ -47,7 +48,7 @@ impl Transactions for Api {
         request: Request<Streaming<v1::CommitRequest>>,
     ) -> Result<Response<Self::CommitStream>, Status> {
         let who = credentials(&request);
-        Ok(Response::new(Box::pin(commit::responses(self.clone(), who, request.into_inner()))))
+        Ok(Response::new(Box::pin(commit::responses(self.clone(), who, request_stream::messages(request)))))
     }
 }
 
