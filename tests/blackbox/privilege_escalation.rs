@@ -99,3 +99,24 @@ fn identity_provider_subjects_are_valid_user_names() {
         assert_eq!(users.run(name, "whoami -o json").ok().json()["name"], name);
     }
 }
+
+#[test]
+fn removing_messages_in_a_transaction_needs_no_publish_grant() {
+    let users = Users::start();
+    users.admin(&[
+        "publish mine parked",
+        "receive mine --count 1 --park",
+        "publish mine ready --id a",
+        "publish mine delayed --id b --delay 1h",
+        "grant add u peek mine",
+    ]);
+    let commands = ["message cancel mine a", "transact --cancel mine=b", "transact --take-parked mine=1"];
+    for (command, permission) in commands.iter().zip(["manage", "manage", "redrive"]) {
+        users.run("u", command).fails(1, &[&format!("lacks {permission} permission on the queue \"mine\"")]);
+    }
+    users.admin(&["grant add u manage,redrive mine"]);
+    commands.iter().for_each(|command| drop(users.run("u", command).ok()));
+    let stat = users.run("ada", "stat mine -o json").ok().json();
+    assert_eq!(stat["length"], 0, "{stat}");
+    users.run("u", "publish mine x").fails(1, &["lacks publish permission on anything in the namespace"]);
+}

@@ -43,16 +43,17 @@ impl Transaction {
 
     pub(crate) async fn send(&self, parts: &v1::TransactRequest) -> Result<v1::TransactResponse, Error> {
         let v1::TransactRequest { settle, cancel, take_parked, publish, put, .. } = parts;
-        let only_settles =
-            cancel.is_empty() && take_parked.is_empty() && publish.is_empty() && put.is_empty();
-        // A session needs the permission to publish. A lease ends only once, so these are safe without one.
+        let only_removes = publish.is_empty() && put.is_empty();
+        let only_settles = only_removes && cancel.is_empty() && take_parked.is_empty();
+        // A session needs the permission to publish. A lease or a message ends only once, so these are safe
+        // without one.
         let without_session = || Box::pin(self.core.calls.change(parts.clone()));
         let transacting = async {
             if only_settles && settle.iter().any(|lease| lease.report.is_some()) {
                 return without_session().await;
             }
             match self.core.transact(parts).await {
-                Err(error) if only_settles && error.reason() == Some(&Reason::PermissionDenied) => {
+                Err(error) if only_removes && error.reason() == Some(&Reason::PermissionDenied) => {
                     without_session().await
                 }
                 done => done,

@@ -195,8 +195,13 @@ impl Describe for AdmitError {
 impl Describe for Denied {
     fn describe(&self) -> Description {
         let Self { user, permission, resource, name } = self;
-        let on = if name.is_empty() { (*resource).to_owned() } else { format!("{resource} {name:?}") };
-        let message = format!("permission denied: user {user:?} lacks {permission} permission on the {on}");
+        let on = match (*resource, *permission) {
+            _ if name.is_empty() => format!("the {resource}"),
+            // A grant on one queue, subject or key is enough.
+            ("namespace", "publish" | "manage") => format!("anything in the namespace {name:?}"),
+            _ => format!("the {resource} {name:?}"),
+        };
+        let message = format!("permission denied: user {user:?} lacks {permission} permission on {on}");
         Description::new(Reason::PermissionDenied, message).with([
             ("user", user),
             ("permission", permission),

@@ -200,10 +200,14 @@ impl Principal {
         for PublishTo { queue, lengths, messages, .. } in &transaction.publish {
             self.permit_publish(namespace, queue, lengths, messages)?;
         }
-        transaction
-            .put
-            .iter()
-            .try_for_each(|put| self.to(namespace, Permission::Publish, Subject::Key(&put.key)))
+        for put in &transaction.put {
+            self.to(namespace, Permission::Publish, Subject::Key(&put.key))?;
+        }
+        // Using up a session's next number would make its holder's transaction look like a repeat.
+        match transaction.producer {
+            0 => Ok(()),
+            _ => self.to(namespace, Permission::Publish, Subject::Some),
+        }
     }
 }
 

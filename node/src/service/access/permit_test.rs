@@ -135,3 +135,14 @@ fn commands_require_permission_on_every_resource_they_touch() {
         assert!(Principal::Anyone.permit_command("shop", &op).is_ok());
     }
 }
+
+#[test]
+fn transaction_in_a_producer_session_requires_a_publish_grant() {
+    let cancel = vec![Cancel { queue: "q".into(), position: 1, ..Cancel::default() }];
+    let cancel =
+        |producer| Op::Transact(Transact { producer, cancel: cancel.clone(), ..Transact::default() });
+    let with = |permissions| user(Proof::Password, vec![grant("shop", Resource::Queue, "q", permissions)]);
+    assert!(with(&[Permission::Manage]).permit_command("shop", &cancel(0)).is_ok());
+    assert!(with(&[Permission::Manage]).permit_command("shop", &cancel(7)).is_err());
+    assert!(with(&[Permission::Manage, Permission::Publish]).permit_command("shop", &cancel(7)).is_ok());
+}
