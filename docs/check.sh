@@ -62,7 +62,7 @@ typescript_reference() (
     rm -rf src
     cp -R "$root"/client/typescript/{src,tsconfig.json} .
     node_modules/.bin/typedoc src/{index,testing}.ts --name @quorate/client --readme none --disableSources \
-        --excludeInternal --excludeExternals --logLevel Warn --out "$book/src/api/typescript"
+        --excludeInternal --excludeExternals --includeHierarchySummary false --logLevel Warn --out "$book/src/api/typescript"
 )
 
 # The references exist only in the site, so the page in the repository cannot link to them.
