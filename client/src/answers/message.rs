@@ -24,7 +24,7 @@ pub enum MessageState {
     Leased,
     /// Scheduled for later delivery.
     Delayed,
-    /// Failed and waiting for its retry backoff.
+    /// Waiting to be delivered again after a failure, a snooze or a delayed release.
     Retrying,
     /// Parked (dead-lettered) until it is redriven or discarded.
     Parked,

@@ -123,7 +123,7 @@ pub struct QueueStat {
     pub leased: u64,
     /// Messages scheduled for later delivery.
     pub delayed: u64,
-    /// Failed messages waiting for their retry backoff.
+    /// Messages waiting to be delivered again after a failure, a snooze or a delayed release.
     pub retrying: u64,
     /// Parked (dead-lettered) messages.
     pub parked: u64,

@@ -26,7 +26,7 @@ pub const ROUTES: &[Route] = routes![parked_reasons, redrive, discard];
 struct ReasonsQuery {
     /// From this position on.
     from: Option<u64>,
-    /// Groups reasons that differ only in numbers, ids and quoted text, which `reason` then shows as `…`.
+    /// Groups reasons that differ only in quoted text and words with a digit, which `reason` shows as `…`.
     by_kind: Option<bool>,
 }
 

@@ -137,7 +137,7 @@ metrics! {
     QUEUE_READY = "queue_ready", Gauge, "", OF_SUBSCRIPTION, "Messages ready for delivery";
     LEASED = "queue_leased", Gauge, "", OF_SUBSCRIPTION, "Messages in flight: leased to a consumer and not yet settled";
     DELAYED = "queue_delayed", Gauge, "", OF_SUBSCRIPTION, "Delayed messages that are not due yet";
-    RETRYING = "queue_retrying", Gauge, "", OF_SUBSCRIPTION, "Failed messages waiting for their retry backoff";
+    RETRYING = "queue_retrying", Gauge, "", OF_SUBSCRIPTION, "Messages waiting to be delivered again after a failure, a snooze or a delayed release";
     PARKED = "queue_parked", Gauge, "", OF_SUBSCRIPTION, "Parked (dead-lettered) messages";
     HELD = "queue_held", Gauge, "bytes", OF_SUBSCRIPTION, "Encoded size of the backlog";
     OLDEST = "queue_oldest_age", Gauge, "seconds", OF_SUBSCRIPTION, "Age of the oldest message in the backlog";
