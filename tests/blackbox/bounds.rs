@@ -29,8 +29,12 @@ const BOUND: u64 = 80 * MIB;
 
 /// What a process holds in memory of its own, in bytes; mapped files are the system's cache.
 pub fn anonymous(pid: u32) -> u64 {
+    memory(pid, "RssAnon:")
+}
+
+fn memory(pid: u32, field: &str) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("the process is there");
-    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).expect("Linux says it");
+    let line = status.lines().find_map(|line| line.strip_prefix(field)).expect("Linux says it");
     let kib: u64 = line.trim().trim_end_matches(" kB").parse().expect("a number");
     kib * 1024
 }
@@ -149,12 +153,15 @@ const LARGE: usize = 8 * MIB as usize;
 const READERS: usize = 48;
 
 /// A node with one large message, its memory, and a request to follow the queue from there.
-fn one_large_message(runtime: &Runtime) -> (Cluster, u64, QueuesClient<Channel>, wire::ReadRequest) {
+fn one_large_message(
+    runtime: &Runtime,
+    compression: Compression,
+) -> (Cluster, u64, QueuesClient<Channel>, wire::ReadRequest) {
     let cluster = Cluster::start(1, &[]);
     let (client, address) = (cluster.client(s(60)), format!("http://{}", cluster.nodes()[0].client_addr));
     let channel = runtime.block_on(async {
         client.queues().create("q", SubscriptionSettings::default()).await.expect("a queue");
-        client.queues().set_compression("q", Compression::None).await.expect("the message keeps its size");
+        client.queues().set_compression("q", compression).await.expect("a queue");
         let producer = client.raw_queue("q").producer().open().await.expect("a session");
         drop(producer.send(Bytes::from(vec![b'x'; LARGE])).await.expect("room"));
         producer.close().await.expect("it is stored");
@@ -170,7 +177,7 @@ fn one_large_message(runtime: &Runtime) -> (Cluster, u64, QueuesClient<Channel>,
 #[test]
 fn unread_last_responses_count_against_the_send_budget() {
     let runtime = runtime();
-    let (_cluster, _, mut queues, request) = one_large_message(&runtime);
+    let (_cluster, _, mut queues, request) = one_large_message(&runtime, Compression::None);
     let _unread = runtime.block_on(async {
         let mut unread = Vec::new();
         for _ in 0..READERS {
@@ -184,9 +191,22 @@ fn unread_last_responses_count_against_the_send_budget() {
 }
 
 #[test]
+fn simultaneous_reads_of_a_compressed_message_stay_within_the_send_budget() {
+    let runtime = runtime();
+    let (cluster, _, queues, request) = one_large_message(&runtime, Compression::Lz4);
+    let peak = || memory(cluster.nodes()[0].pid(), "VmHWM:");
+    let before = peak();
+    let read = async |_| queues.clone().read(request.clone()).await.expect("a stream");
+    let _unread = runtime.block_on(futures::future::join_all((0..4 * READERS).map(read)));
+    // The budget, and an encoded copy of each page in it.
+    let grown = peak() - before;
+    assert!(grown < 2 * 96 * MIB + BOUND, "the node took {} MiB", grown / MIB);
+}
+
+#[test]
 fn idle_streams_do_not_keep_the_memory_of_a_large_message() {
     let runtime = runtime();
-    let (cluster, before, mut queues, request) = one_large_message(&runtime);
+    let (cluster, before, mut queues, request) = one_large_message(&runtime, Compression::None);
     let _idle = runtime.block_on(async {
         let mut idle = Vec::new();
         for _ in 0..READERS {
@@ -213,7 +233,7 @@ where
     T: prost::Message,
 {
     let runtime = runtime();
-    let (cluster, before, ..) = one_large_message(&runtime);
+    let (cluster, before, ..) = one_large_message(&runtime, Compression::None);
     let address = format!("http://{}", cluster.nodes()[0].client_addr);
     let padding = Padding { bytes: vec![0; LARGE].into() }.encode_to_vec();
     let _idle = runtime.block_on(async {

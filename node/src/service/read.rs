@@ -32,6 +32,12 @@ pub struct Wanted {
 /// What is read. The last item may be the reason why no more follow.
 pub type Parts = Ready<Result<Page, QueryError>>;
 
+/// A reader's first page, or its position if the send budget had no space for it.
+enum First {
+    Read(Page, Permit),
+    At(u64),
+}
+
 /// One reader.
 struct Reader {
     shard: Shard,
@@ -74,6 +80,11 @@ impl Service {
         let (parts, ready) = Ready::new(PARTS_WAITING_MAX);
         let (shard, namespace) = (self.shard(context)?.clone(), context.namespace().into());
         let send_budget = self.send_budget().clone();
+        // Before the spawn: many readers can wait for their first turn, and each would hold a page.
+        let first = match send_budget.try_acquire(context.namespace(), bytes(&first)) {
+            Ok(permit) => First::Read(first, permit),
+            Err(_) => First::At(first.from),
+        };
         let reader = Reader { shard, namespace, queue, left, follow, send_budget, parts };
         let (service, context) = (self.clone(), context.clone());
         self.0.streams.spawn(async move {
@@ -96,14 +107,10 @@ impl Service {
 }
 
 impl Reader {
-    async fn run(mut self, first: Page) -> Result<(), QueryError> {
-        let (mut page, mut permit) = match self.send_budget.try_acquire(&self.namespace, bytes(&first)) {
-            Ok(permit) => (first, Some(permit)),
-            Err(_) => {
-                let from = first.from;
-                drop(first);
-                self.page(from).await?
-            }
+    async fn run(mut self, first: First) -> Result<(), QueryError> {
+        let (mut page, mut permit) = match first {
+            First::Read(page, permit) => (page, Some(permit)),
+            First::At(from) => self.page(from).await?,
         };
         loop {
             let Page { queue, next, end, .. } = page;
