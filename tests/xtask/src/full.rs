@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::SystemTime;
 
-use crate::run::{PRODUCT, SIMULATOR, cargo, output, root};
+use crate::run::{self, PRODUCT, SIMULATOR, cargo, command, output, root};
 use crate::summary::{run_tests, skip, step};
 use crate::tiers::{build, has_nextest, runner, soak};
 use crate::{clients, fuzz, lint, tools};
@@ -23,7 +23,7 @@ const STEPS: [Step; 16] = [
     ("overload", || clients::build() && clients::check(clients::OVERLOAD, "test")),
     ("kubernetes", || clients::build() && clients::check(clients::KUBERNETES, "test")),
     ("packages", clients::packages),
-    ("release", || clients::dist(&[]) && clients::check("tests/release", "test")),
+    ("release", release),
     ("model", more_model_cases),
     ("simulator", || ignored(SIMULATOR)),
     ("seeds", || soak(&fresh_seeds(40))),
@@ -96,6 +96,14 @@ fn benchmarks() -> bool {
     let check =
         |name| cargo(&format!("check --locked --all-targets --manifest-path bench/{name}/Cargo.toml"), &[]);
     check("micro") & check("rivals")
+}
+
+/// The image's size limit applies only to an optimised server, which the product's tests do not have.
+fn release() -> bool {
+    let target = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
+    let server = Path::new(&target).join("dist/quorate");
+    let image = || run::run(command("helm/image/test.sh").arg(&server));
+    clients::dist(&[]) && clients::check("tests/release", "test") & step("image", image)
 }
 
 fn more_model_cases() -> bool {
