@@ -7,6 +7,7 @@ use rustix::process::Signal;
 
 use crate::fixture;
 use crate::harness::{Cluster, Command, Page, QUORATE, Running, pages, ports, runtime, s, until};
+use crate::shards::with_shard_on;
 
 /// What fits on the narrowest terminal that people use.
 const WIDTH: usize = 80;
@@ -24,6 +25,10 @@ const NAME_POSITIONS: [&str; 6] = [
 ];
 /// What needs a cluster that has lost most of its members.
 const RECOVERS: &str = "quorate cluster recover apply";
+const MOVES: &str = "quorate shard move";
+const REFOUNDS: &str = "quorate shard refound";
+/// Its load would time out beside the shards and the stopped node that other examples leave behind.
+const LOADS: &str = "quorate bench pipeline";
 /// What asks every member, and so comes before the examples whose member is gone afterwards.
 const ASKS_ALL: [&str; 5] = [
     "quorate debug",
@@ -78,15 +83,24 @@ fn every_help_example_runs() {
     pages.sort_by_key(turn);
     let apart = |page: &&Page| {
         let name = page.name();
-        NAME_POSITIONS.contains(&name.as_str()) || name == RECOVERS || is_about_users(&name)
+        let needs_own = [RECOVERS, MOVES, REFOUNDS, LOADS].contains(&name.as_str());
+        NAME_POSITIONS.contains(&name.as_str()) || needs_own || is_about_users(&name)
     };
     let (apart, together): (Vec<&Page>, Vec<&Page>) = pages.iter().partition(apart);
     let mut wrong: Vec<String> = {
-        let mut stage = Stage::new();
+        let mut stage = Stage::new(Cluster::start(3, &[]));
         together.into_iter().flat_map(|page| stage.run(page)).collect()
     };
-    wrong.extend(apart.into_iter().flat_map(|page| Stage::new().run(page)));
+    wrong.extend(apart.into_iter().flat_map(|page| Stage::new(cluster_for(page)).run(page)));
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+fn cluster_for(page: &Page) -> Cluster {
+    match page.name().as_str() {
+        MOVES => with_shard_on(1, [0, 1, 2]),
+        REFOUNDS => with_shard_on(3, [3, 4, 5]),
+        _ => Cluster::start(3, &[]),
+    }
 }
 
 /// From the first user on a cluster is closed to the others' examples.
@@ -95,7 +109,7 @@ fn is_about_users(page: &str) -> bool {
     verb.is_some_and(|verb| ["user", "token", "grant", "whoami", "can", "login"].contains(&verb))
 }
 
-/// Where examples run: a cluster of three, a directory, and a path with `quorate`.
+/// Where examples run: a cluster, a directory, and a path with `quorate`.
 struct Stage {
     cluster: Cluster,
     dir: PathBuf,
@@ -103,8 +117,7 @@ struct Stage {
 }
 
 impl Stage {
-    fn new() -> Self {
-        let cluster = Cluster::start(3, &[]);
+    fn new(cluster: Cluster) -> Self {
         let (dir, bin) = (cluster.dir().join("home"), cluster.dir().join("bin"));
         for below in [".local/share/bash-completion/completions", ".zfunc", ".config/fish/completions"] {
             fs::create_dir_all(dir.join(below)).expect("a directory that shells have");
@@ -117,8 +130,9 @@ impl Stage {
         }
         let lines = "{\"customer\":\"anna\",\"id\":\"o-1\"}\n{\"customer\":\"bert\",\"id\":\"o-2\"}\n";
         fs::write(dir.join("orders.jsonl"), lines).expect("a file of orders");
-        fs::write(dir.join("definitions.json"), r#"{"queues":[{"name":"mail","durable":true}]}"#)
-            .expect("a file");
+        let definitions = r#"{"queues":[{"name":"mail","durable":true}],
+            "policies":[{"name":"limits","pattern":"^mail$","definition":{"max-length":10}}]}"#;
+        fs::write(dir.join("definitions.json"), definitions).expect("a file");
         fs::write(dir.join("quorate.toml"), "name = \"n1\"\nheartbeat = \"50ms\"\n")
             .expect("a file of settings");
         let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default());
@@ -130,6 +144,14 @@ impl Stage {
         if page.name() == RECOVERS {
             [0, 2].into_iter().for_each(|index| self.cluster.kill(index));
             return page.examples().iter().filter_map(|example| self.example(example).err()).collect();
+        }
+        if page.name() == REFOUNDS {
+            (3..6).for_each(|index| self.cluster.kill(index));
+            // It is rejected until the cluster has noticed the loss.
+            for example in page.examples() {
+                until(&example, s(60), || self.example(&example).ok());
+            }
+            return Vec::new();
         }
         let runtime = runtime();
         let client = self.cluster.client(s(30));
@@ -151,6 +173,9 @@ impl Stage {
         if page.name() == "quorate inspect" {
             let stopped = "quorate cluster backup - | quorate cluster restore - --data-dir stopped";
             self.example(stopped).expect("a data directory");
+        }
+        if page.name() == "quorate amqp policies" {
+            self.example("quorate amqp import definitions.json").expect("a policy");
         }
         if page.name() == "quorate cluster convert" {
             crate::convert::unpack("stopped", &self.dir);

@@ -39,7 +39,9 @@ impl Postgres {
         let args = ["-D", &data, "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C", "--no-sync"];
         command("initdb", &args).run().ok();
         // Processes are killed here, and no machine: nothing needs to be synced.
-        let server = command("postgres", &["-D", &data, "-k", own, "-h", "", "-F"]).start();
+        let server = command("postgres", &["-D", &data, "-k", own, "-h", "", "-F"]);
+        // The timeout counts from the start, and a test may compile an example meanwhile.
+        let server = server.timeout(s(1800)).start();
         let database = Self { bin, server, dir };
         until("PostgreSQL to answer", s(60), || (database.psql("SELECT 1").run().code == 0).then_some(()));
         database

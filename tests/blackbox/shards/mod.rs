@@ -72,6 +72,13 @@ fn pin(cluster: &Cluster, shard: u64, wanted: [usize; 3]) {
     }
 }
 
+/// A cluster with balancing paused, and shard 1 on these of its nodes.
+pub fn with_shard_on(data_nodes: usize, hosts: [usize; 3]) -> Cluster {
+    let cluster = start(data_nodes, &[]);
+    pin(&cluster, place(&cluster, "shop"), hosts);
+    cluster
+}
+
 fn has_replica(cluster: &Cluster, index: usize, shard: u64) -> bool {
     cluster.nodes()[index].data_dir.join(format!("shards/{shard}")).exists()
 }

@@ -20,12 +20,13 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster) {
     cluster.start(&[0, 1, 2, 3, 4]).await;
     // The first shard goes to n1, n2 and n3.
     cluster.insist("namespace create busy --partitions 1").await;
-    let two = async {
+    // The shard lags from the kills if it has not confirmed its namespace yet, and otherwise from the pause.
+    let outage = async {
         n2.kill().await;
         n3.kill().await;
+        cluster.insist("cluster rebalance --pause").await;
     };
-    prometheus.fires(JOB, &["QuorateNodeDown"], two).await;
-    prometheus.fires(JOB, &["QuorateShardsLagging"], cluster.insist("cluster rebalance --pause")).await;
+    prometheus.fires(JOB, &["QuorateNodeDown", "QuorateShardsLagging"], outage).await;
     let _moving = cluster.spawn("shard move 1 --from n1 --to n4");
     prometheus.fires(JOB, &["QuorateShardStuck"], ready(())).await;
     prometheus.fires(JOB, &["QuorateCatalogueOld"], n5.kill()).await;
