@@ -452,7 +452,10 @@ fn generated_command_sequences_cover_every_listed_edge_case() {
     // `suite/partitions/` and `suite/logs/` draw these for their own models.
     let elsewhere =
         ["PartitionQueue", "Relay", "TrimRelayed", "CreateLog", "UpdateLog", "Append", "Mark", "TrimLog"];
-    let is_drawn = |name: &&str| tally.contains_key(name) || elsewhere.contains(name);
+    // These need a cluster of several states, which `suite/catalogue.rs` compares with the model.
+    let catalogue = ["PutLayout", "PlaceNamespace", "ClosePlacement", "SyncCatalogue"];
+    let is_drawn =
+        |name: &&str| tally.contains_key(name) || elsewhere.contains(name) || catalogue.contains(name);
     let missing: Vec<_> = Op::ALL.iter().filter(|(_, name)| !is_drawn(name)).collect();
     assert!(
         missing.is_empty(),
