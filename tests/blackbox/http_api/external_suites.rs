@@ -8,6 +8,8 @@ use crate::harness::{Cluster, Command, QUORATE, python, root, s};
 
 /// Most cases name things that exist, so that they get past the 404.
 const CONFIG: &str = r#"
+# Deleting a namespace with 1,024 partitions takes an unoptimised build longer than the default of 10 s.
+request-timeout = 120
 [dictionaries.queues]
 values = ["q", "keyed"]
 [dictionaries.subscriptions]
