@@ -3,16 +3,19 @@
 use crate::run::{cargo, command, run, succeeds};
 
 /// A Debian package, and a shell test for it.
-const PACKAGES: [(&str, &str); 9] = [
+const PACKAGES: [(&str, &str); 12] = [
     ("bubblewrap", "command -v bwrap"),
     ("chromium", "command -v chromium"),
     ("curl", "command -v curl"),
     ("default-jdk-headless", "command -v javac"),
     ("g++", "command -v c++"),
     ("iproute2", "command -v ip"),
+    ("kcat", "command -v kcat"),
+    ("make", "command -v make"),
     ("npm", "command -v npm"),
     ("postgresql", "ls /usr/lib/postgresql/*/bin/postgres"),
     ("prometheus", "command -v prometheus && command -v promtool"),
+    ("zlib1g-dev", "test -e /usr/include/zlib.h"),
 ];
 
 fn missing() -> Vec<&'static str> {
