@@ -227,6 +227,19 @@ struct Padding {
     bytes: Bytes,
 }
 
+/// Sends `first` and so much padding, and leaves the stream open. Returns the response if a message starts it.
+async fn call_padded(channel: &mut Channel, path: &str, first: &[u8], padding: usize) -> Option<Body> {
+    let padding = Padding { bytes: vec![0; padding].into() }.encode_to_vec();
+    let length = (first.len() + padding.len()) as u32;
+    let message = Bytes::from([&[0][..], &length.to_be_bytes(), first, &padding].concat());
+    let frames = stream::iter([Ok::<_, tonic::Status>(Frame::data(message))]).chain(stream::pending());
+    let call = http::Request::post(path).header("content-type", "application/grpc");
+    let call = call.body(Body::new(StreamBody::new(frames))).expect("a request");
+    let response = channel.ready().await.expect("a connection").call(call).await;
+    let mut response = response.expect("a stream").into_body();
+    response.frame().await?.ok()?.is_data().then_some(response)
+}
+
 /// Opens streams that each send `first` padded to a large size, read the response, and stay idle.
 fn assert_idle_request_streams_are_small<T>(path: &'static str, first: impl Fn(usize) -> T)
 where
@@ -235,22 +248,12 @@ where
     let runtime = runtime();
     let (cluster, before, ..) = one_large_message(&runtime, Compression::None);
     let address = format!("http://{}", cluster.nodes()[0].client_addr);
-    let padding = Padding { bytes: vec![0; LARGE].into() }.encode_to_vec();
     let _idle = runtime.block_on(async {
         let channel = Channel::from_shared(address).expect("an address");
         let (mut channel, mut idle) = (channel.connect().await.expect("a connection"), Vec::new());
         for nth in 0..READERS {
-            let first = first(nth).encode_to_vec();
-            let length = (first.len() + padding.len()) as u32;
-            let message = Bytes::from([&[0][..], &length.to_be_bytes(), &first, &padding].concat());
-            let frames =
-                stream::iter([Ok::<_, tonic::Status>(Frame::data(message))]).chain(stream::pending());
-            let call = http::Request::post(path).header("content-type", "application/grpc");
-            let call = call.body(Body::new(StreamBody::new(frames))).expect("a request");
-            let response = channel.ready().await.expect("a connection").call(call).await;
-            let mut response = response.expect("a stream").into_body();
-            assert!(response.frame().await.expect("a response").expect("no error").is_data());
-            idle.push(response);
+            let response = call_padded(&mut channel, path, &first(nth).encode_to_vec(), LARGE).await;
+            idle.push(response.expect("a response"));
         }
         idle
     });
@@ -282,5 +285,20 @@ fn idle_commit_streams_do_not_keep_the_memory_of_a_large_request() {
         let put = wire::Put { key: format!("key-{nth}"), value: "value".into(), ..Default::default() };
         let transaction = wire::TransactRequest { put: vec![put], ..Default::default() };
         wire::CommitRequest { transactions: vec![transaction] }
+    });
+}
+
+/// Its stream keeps a buffer as large as its largest request.
+#[test]
+fn reflection_refuses_large_requests() {
+    const PATH: &str = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
+    const LIST_SERVICES: [u8; 2] = [7 << 3 | 2, 0];
+    let cluster = Cluster::start(1, &[]);
+    let address = format!("http://{}", cluster.nodes()[0].client_addr);
+    runtime().block_on(async {
+        let channel = Channel::from_shared(address).expect("an address");
+        let mut channel = channel.connect().await.expect("a connection");
+        assert!(call_padded(&mut channel, PATH, &LIST_SERVICES, 8000).await.is_some());
+        assert!(call_padded(&mut channel, PATH, &LIST_SERVICES, 9000).await.is_none());
     });
 }
