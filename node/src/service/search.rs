@@ -12,6 +12,7 @@ use quorate_terms::failure::kind_of;
 
 use super::access::{Need, Subject};
 use super::error::QueryError;
+use super::send_budget::LEAST_BYTES;
 use super::{Context, Service, bounded};
 
 /// Reads per call, each of at most 1000 messages and 4 MiB. Entries are applied between them.
@@ -119,14 +120,20 @@ impl Service {
         mut shorten: impl FnMut(&mut Message),
     ) -> Result<Found, QueryError> {
         let count = bounded("count", count, COUNT_DEFAULT, PAGE_MAX)?;
-        let (mut messages, mut bytes) = (Vec::new(), 0);
+        let (mut messages, mut bytes, mut permit) = (Vec::new(), 0, Ok(None));
         let collect = |peeked, mut message: Message| {
             shorten(&mut message);
             // A copy: a slice would keep its whole batch in memory.
             let encoded = Bytes::from(message.encode_to_vec());
             bytes += encoded.len();
             messages.push((peeked, Message::decode(encoded).unwrap_or_default()));
-            messages.len() < count as usize && bytes < PEEK_BYTES_MAX
+            let wants_more = messages.len() < count as usize && bytes < PEEK_BYTES_MAX;
+            // The matches stay in memory while the scan waits for its next page.
+            if wants_more && bytes > LEAST_BYTES {
+                permit = Ok(None); // the new one replaces it
+                permit = self.send_budget().try_acquire(context.owner(), bytes).map(Some);
+            }
+            wants_more && permit.is_ok()
         };
         let mut search = search.clone();
         // An unfinished message is found by its id however long the queue is.
@@ -143,6 +150,7 @@ impl Service {
             true => self.scan_backwards(context, &search, collect).await?,
             false => self.scan(context, (&search, count), collect).await?,
         };
+        permit?;
         Ok(Found { messages, next })
     }
 

@@ -181,6 +181,27 @@ fn auto_ack_receive_delays_the_ack_until_memory_for_the_response_is_available() 
     assert_eq!(stats(&api)["length"], 0);
 }
 
+/// Each request reads the state several times, and waits in between.
+#[test]
+fn simultaneous_reads_of_large_messages_stay_within_the_send_budget() {
+    for path in ["messages", "messages/1?max_body_bytes=1", "subscriptions/default/messages"] {
+        let (cluster, api) = single(&[], "");
+        let node = &cluster.nodes()[0];
+        for bytes in [(4 << 20) - 1024, 2048] {
+            api.ok(PUBLISH, vec![b'x'; bytes]);
+        }
+        let (before, request) = (peak_mib(node), head(&format!("GET /v1/queues/q/{path}"), 0));
+        let (start, end) = request.split_at(request.len() - 1);
+        let mut readers: Vec<_> = (0..128).map(|_| open(node, start)).collect();
+        readers.iter_mut().for_each(|reader| reader.write_all(end.as_bytes()).unwrap());
+        for status in readers.iter().map(status_line) {
+            assert!(status.ends_with("200") || status.ends_with("429"), "{path}: {status}");
+        }
+        let grown = peak_mib(node) - before;
+        assert!(grown < 256, "{path}: the node took {grown} MiB");
+    }
+}
+
 #[test]
 fn an_http2_upload_that_is_reset_halfway_is_not_stored() {
     const RST_STREAM: u8 = 3;

@@ -26,9 +26,14 @@ pub fn large(
     content_type: &'static str,
     bytes: Bytes,
 ) -> Result<Response> {
-    let permit = (bytes.len() > SHORT_BYTES_MAX)
-        .then(|| service.send_budget().try_acquire(context.owner(), bytes.len()));
-    Ok(reserved(content_type, bytes, permit.transpose()?))
+    let permit = reserve(service, context, bytes.len())?;
+    Ok(reserved(content_type, bytes, permit))
+}
+
+/// Takes the budget for so many bytes of a response. Short responses need none.
+pub fn reserve(service: &Service, context: &Context, bytes: usize) -> Result<Option<Permit>> {
+    let acquire = || service.send_budget().try_acquire(context.owner(), bytes);
+    Ok((bytes > SHORT_BYTES_MAX).then(acquire).transpose()?)
 }
 
 /// Holds the budget as long as the memory, which even the last piece keeps whole.

@@ -233,7 +233,6 @@ async fn show_message(
     Path((queue, position)): Place,
     Query(limit): Query<BodyLimit>,
 ) -> Result<Response> {
-    let stored = stored(&caller, &queue, position).await?;
     let mut subscriptions = Vec::new();
     for sub in caller.service().subs(&caller.context, &queue).await?.0 {
         let selector = Selector { from_position: position, to_position: position, ..Selector::default() };
@@ -245,6 +244,8 @@ async fn show_message(
             }),
         );
     }
+    // Last, so that no request waits while it holds a message outside the send budget.
+    let stored = stored(&caller, &queue, position).await?;
     let mut message = decode(stored.message)?;
     let body_bytes = message.body.len();
     shorten(&mut message.body, limit.max_body_bytes.unwrap_or(usize::MAX));

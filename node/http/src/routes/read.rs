@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::extract::conditions::single_text;
 use crate::extract::{Caller, Path, Query};
 use crate::json::message::{Message, decode};
+use crate::json::respond;
 use crate::json::values::Start;
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
@@ -93,6 +94,8 @@ async fn page(caller: &Caller, queue: &str, mut start: Start, count: u64) -> Res
     Refusal::unless_at_most("count", count, PAGE_MAX.into(), "")?;
     let (mut all, mut bytes) = (MessagePage::default(), 0);
     for _ in 0..READS_MAX {
+        // Many requests can wait here at once, each with its earlier pages.
+        let _earlier = respond::reserve(caller.service(), &caller.context, bytes)?;
         let left = count - all.messages.len() as u64;
         let part = caller.service().read_page(&caller.context, queue, &start.0, left).await?;
         (all.next, all.more, start) = (part.next, part.next < part.end, Start::position(part.next));
