@@ -1,7 +1,8 @@
-"""Mistakes that other implementations of the protocol have made. Each test names the report."""
+"""Mistakes that other implementations of the protocol have made. Most tests name the report."""
 
 from contextlib import closing
 
+import pytest
 from conformance.harness.common import until
 from kafka import KafkaConsumer, TopicPartition
 
@@ -84,6 +85,22 @@ def test_the_last_five_batches_are_remembered(cluster, topic, link):
         assert [new.produce(topic, it) for it in sent[1:]] == receipts[1:]
         assert new.produce(topic, sent[0]) == (Code.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
         assert new.offset_at(topic, -1).offset == 12
+
+
+@pytest.mark.parametrize("first", [0, 2**31 - 2])
+def test_batches_behind_a_retriable_failure_are_retriable(topic, link, first):
+    """After OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka resends even stored batches under a new epoch."""
+    by = link.producer()
+    sent = [batch(b"value", by=by, sequence=(first + nth) % 2**31) for nth in range(4)]
+    assert link.produce(topic, sent[0]) == (Code.NONE, 0)
+    for _ in range(2):
+        for data in (sent[1].replace(b"value", b"VALUE"), *sent[2:]):
+            link.send_batch(topic, data)
+        codes = [link.receipt()[0] for _ in range(3)]
+        assert codes == [Code.CORRUPT_MESSAGE, Code.NOT_ENOUGH_REPLICAS, Code.NOT_ENOUGH_REPLICAS]
+    # A producer that has given up the failed batch must learn of the gap.
+    assert link.produce(topic, sent[2]) == (Code.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
+    assert [link.produce(topic, it) for it in sent] == [(Code.NONE, nth) for nth in range(4)]
 
 
 def test_only_the_leader_answers_offset_for_leader_epoch(cluster, topic, link):

@@ -25,6 +25,7 @@ use crate::limits::{
     DECODED_FACTOR, IN_FLIGHT_MAX, PRODUCE_BYTES_MAX, REQUEST_BYTES_MAX, SMALL_BYTES_MAX, TRANSFER_TIMEOUT,
 };
 use crate::log::produce;
+use crate::log::unconfirmed::Unconfirmed;
 use crate::share;
 use dispatch::{Head, Response};
 use sasl::Authentication;
@@ -37,7 +38,7 @@ struct Connection {
     seat: Seat,
     authentication: Authentication,
     sessions: Arc<share::Sessions>,
-    unconfirmed: Arc<produce::Unconfirmed>,
+    unconfirmed: Arc<Unconfirmed>,
     responses: mpsc::Sender<Pending>,
 }
 

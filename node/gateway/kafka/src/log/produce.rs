@@ -1,6 +1,5 @@
 //! Produce. Whatever `acks` says, a batch is confirmed once a majority has synced it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
@@ -10,29 +9,19 @@ use kafka_protocol::messages::ProduceResponse;
 use kafka_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
 };
-use parking_lot::Mutex;
 use quorate_machine::command::{Permission, Sequence};
 use quorate_machine::reply::Appended;
 use quorate_node::service::Context;
 
+use super::unconfirmed::Unconfirmed;
 use crate::caller::{Caller, Partitions, permit};
 use crate::connection::dispatch::{Head, Response};
 use crate::fault::{Fault, Told as _};
-use crate::limits::{DECOMPRESSED_BYTES_MAX, REQUEST_PARTITIONS_MAX};
+use crate::limits::DECOMPRESSED_BYTES_MAX;
 use crate::topics::settings::Configs;
 use crate::transactions;
 use crate::wire::decode::Batch;
 use crate::wire::{self, topic_name};
-
-/// The first batch of each producer and partition that a connection has sent, and that has no final answer.
-///
-/// A partition lets a producer that it does not know start at any sequence number. If the first of several
-/// pipelined batches fails, the next must not be taken for that start.
-#[derive(Default)]
-pub(crate) struct Unconfirmed(Mutex<BTreeMap<Lane, u32>>);
-
-/// Topic, partition, producer and epoch.
-type Lane = (String, i32, u64, u32);
 
 /// The first offset, the time if the topic uses the broker's, and the start of the log.
 type Stored = Result<(i64, i64, i64), Fault>;
@@ -107,26 +96,18 @@ struct Start<'a> {
 
 impl Start<'_> {
     async fn append(&mut self, topic: &str, partition: i32, bytes: &[u8]) -> BoxFuture<'static, Stored> {
-        let sequence = wire::decode::sequence(bytes);
-        let lane =
-            sequence.map(|Sequence { producer, epoch, .. }| (topic.to_owned(), partition, producer, epoch));
-        let follows = lane.clone().zip(sequence).is_some_and(|(lane, sequence)| {
-            let mut all = self.unconfirmed.0.lock();
-            if all.len() > REQUEST_PARTITIONS_MAX {
-                all.clear();
-            }
-            *all.entry(lane).or_insert(sequence.first) != sequence.first
+        let batch = wire::decode::sequence(bytes).map(|Sequence { producer, epoch, first, .. }| {
+            ((topic.to_owned(), partition, producer, epoch), first)
         });
+        let follows = batch.clone().is_some_and(|(lane, first)| self.unconfirmed.begin(lane, first));
         let (started, unconfirmed) =
             (self.propose(topic, partition, bytes, follows).await, Arc::clone(self.unconfirmed));
         Box::pin(async move {
             let stored = async { started?.await }.await;
-            let is_repeated =
-                |fault: &Fault| fault.code.is_retriable() || fault.code == Code::OutOfOrderSequenceNumber;
-            if let Some(lane) = lane.filter(|_| !stored.as_ref().is_err_and(is_repeated)) {
-                unconfirmed.0.lock().remove(&lane);
+            match batch {
+                Some((lane, first)) => unconfirmed.end(lane, first, stored),
+                None => stored,
             }
-            stored
         })
     }
 
