@@ -113,6 +113,11 @@ def test_no_confirmed_record_is_lost_duplicated_or_reordered(history):
         assert [number for _, number in history.log[partition]] == list(range(history.plain.sent))
 
 
+def test_the_idempotent_producer_keeps_its_epoch(history):
+    """A new epoch duplicates records only sometimes, so the test above can miss it."""
+    assert max(history.plain.epochs) == 0
+
+
 def test_offsets_increase_and_are_those_that_were_confirmed(history):
     for partition in range(PARTITIONS):
         assert [offset for offset, _ in history.log[partition]] == list(range(history.plain.sent))

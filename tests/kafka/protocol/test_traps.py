@@ -2,7 +2,6 @@
 
 from contextlib import closing
 
-import pytest
 from conformance.harness.common import until
 from kafka import KafkaConsumer, TopicPartition
 
@@ -15,6 +14,11 @@ from .wire import Code, Link, Transaction, batch, batches, leader_link, records,
 def after_election(cluster, topic):
     cluster.kill_leader()
     return leader_link(cluster, topic)
+
+
+def assert_out_of_order(link, topic, data):
+    expected = [*[(Code.NOT_ENOUGH_REPLICAS, -1)] * 8, (Code.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)]
+    assert [link.produce(topic, data) for _ in expected] == expected
 
 
 def test_transaction_state_is_replicated_before_answering(cluster, topic, link):
@@ -83,24 +87,30 @@ def test_the_last_five_batches_are_remembered(cluster, topic, link):
     assert [link.produce(topic, it) for it in sent[1:]] == receipts[1:]
     with after_election(cluster, topic) as new:
         assert [new.produce(topic, it) for it in sent[1:]] == receipts[1:]
-        assert new.produce(topic, sent[0]) == (Code.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
+        assert_out_of_order(new, topic, sent[0])
         assert new.offset_at(topic, -1).offset == 12
 
 
-@pytest.mark.parametrize("first", [0, 2**31 - 2])
-def test_batches_behind_a_retriable_failure_are_retriable(topic, link, first):
+def test_batches_behind_a_retriable_failure_are_retriable(topic, link):
     """After OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka resends even stored batches under a new epoch."""
     by = link.producer()
-    sent = [batch(b"value", by=by, sequence=(first + nth) % 2**31) for nth in range(4)]
+    sent = [batch(b"value", by=by, sequence=nth) for nth in range(6)]
     assert link.produce(topic, sent[0]) == (Code.NONE, 0)
-    for _ in range(2):
+    for _ in range(4):
         for data in (sent[1].replace(b"value", b"VALUE"), *sent[2:]):
             link.send_batch(topic, data)
-        codes = [link.receipt()[0] for _ in range(3)]
-        assert codes == [Code.CORRUPT_MESSAGE, Code.NOT_ENOUGH_REPLICAS, Code.NOT_ENOUGH_REPLICAS]
-    # A producer that has given up the failed batch must learn of the gap.
-    assert link.produce(topic, sent[2]) == (Code.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
-    assert [link.produce(topic, it) for it in sent] == [(Code.NONE, nth) for nth in range(4)]
+        codes = [link.receipt()[0] for _ in range(5)]
+        assert codes == [Code.CORRUPT_MESSAGE, *[Code.NOT_ENOUGH_REPLICAS] * 4]
+    assert [link.produce(topic, it) for it in sent[1:]] == [(Code.NONE, nth) for nth in range(1, 6)]
+
+
+def test_a_batch_that_overtakes_one_sent_to_the_former_leader_is_retriable(cluster, topic, link):
+    by = link.producer()
+    sent = [batch(b"value", by=by, sequence=nth) for nth in range(3)]
+    assert link.produce(topic, sent[0]) == (Code.NONE, 0)
+    with after_election(cluster, topic) as new:
+        assert new.produce(topic, sent[2]) == (Code.NOT_ENOUGH_REPLICAS, -1)
+        assert [new.produce(topic, it) for it in sent[1:]] == [(Code.NONE, 1), (Code.NONE, 2)]
 
 
 def test_only_the_leader_answers_offset_for_leader_epoch(cluster, topic, link):
@@ -276,7 +286,7 @@ def test_errors_carry_offset_minus_one(cluster, topic, link):
     """Jepsen on Bufstream 0.1.0"""
     by, name, good = link.producer(), unique(), batch(b"value")
     assert link.produce(topic, batch(b"a", by=by, sequence=0)) == (Code.NONE, 0)
-    assert link.produce(topic, batch(b"b", by=by, sequence=5)) == (Code.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
+    assert_out_of_order(link, topic, batch(b"b", by=by, sequence=5))
     assert link.produce(topic, good.replace(b"value", b"VALUE")) == (Code.CORRUPT_MESSAGE, -1)
     assert link.produce("missing", good) == (Code.UNKNOWN_TOPIC_OR_PARTITION, -1)
     assert link.offset_at("missing", -1).offset == -1

@@ -1,6 +1,7 @@
 """Clients that run while nodes are killed, and record what they were told."""
 
 import itertools
+import json
 from collections import defaultdict
 
 from confluent_kafka import KafkaException, Producer, TopicPartition
@@ -20,8 +21,12 @@ class Idempotent:
 
     def __init__(self, bootstrap):
         self.topic, self.sent, self.progress = create(bootstrap, PARTITIONS), 0, 0
-        self.producer = Producer(settings(bootstrap, EAGER | {"enable.idempotence": True}))
-        self.confirmed, self.errors = defaultdict(list), []
+        self.confirmed, self.errors, self.epochs = defaultdict(list), [], set()
+        own = {"enable.idempotence": True, "statistics.interval.ms": 500, "stats_cb": self.note_epoch}
+        self.producer = Producer(settings(bootstrap, EAGER | own))
+
+    def note_epoch(self, statistics):
+        self.epochs.add(json.loads(statistics)["eos"]["producer_epoch"])
 
     def report(self, error, message):
         if error:

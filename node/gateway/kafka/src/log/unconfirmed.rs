@@ -1,4 +1,4 @@
-//! Tracks a connection's pipelined batches, because one that fails changes the answer to those behind it.
+//! Tracks a connection's unconfirmed batches, because one that fails changes the answer to those behind it.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use crate::fault::Fault;
 use crate::limits::REQUEST_PARTITIONS_MAX;
 
-/// Sequence numbers wrap around here.
-const SEQUENCES: u32 = 1 << 31;
+/// Out-of-order batches in a row that get a retriable error: twice the four that can follow a failed one.
+const GAPS_MAX: u8 = 8;
 
 /// Topic, partition, producer and epoch.
 type Lane = (String, i32, u64, u32);
@@ -18,11 +18,11 @@ type Lane = (String, i32, u64, u32);
 #[derive(Default)]
 pub(crate) struct Unconfirmed(Mutex<BTreeMap<Lane, Batches>>);
 
-/// Batches by their first sequence number.
 struct Batches {
+    /// The first sequence number of the oldest.
     oldest: u32,
-    /// The latest that was answered with a retriable error.
-    failed: Option<u32>,
+    /// How many in a row were out of order.
+    gaps: u8,
 }
 
 impl Unconfirmed {
@@ -35,32 +35,31 @@ impl Unconfirmed {
         if all.len() > REQUEST_PARTITIONS_MAX {
             all.clear();
         }
-        all.entry(lane).or_insert(Batches { oldest: sequence, failed: None }).oldest != sequence
+        all.entry(lane).or_insert(Batches { oldest: sequence, gaps: 0 }).oldest != sequence
     }
 
     /// Returns the answer for the client. Call it in the order of the responses.
     ///
-    /// A batch that is out of order because the one before it must be retried gets a retriable error too.
-    /// Otherwise librdkafka raises its epoch and renumbers all unconfirmed batches, which duplicates those
-    /// that were stored. If the client repeats the batch without its predecessor, it learns of the gap.
+    /// A gap is retriable at first, because the missing batch has usually just failed, here or on the former
+    /// leader. After `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka resends all its unconfirmed batches under a
+    /// new epoch, which duplicates those that were stored.
     pub(super) fn end<T>(&self, lane: Lane, sequence: u32, result: Result<T, Fault>) -> Result<T, Fault> {
         let mut all = self.0.lock();
-        let is_behind =
-            |failed: u32| (1..SEQUENCES / 2).contains(&(sequence.wrapping_sub(failed) % SEQUENCES));
+        let is_gap = |fault: &Fault| fault.code == Code::OutOfOrderSequenceNumber;
         let fault = match result {
-            Err(fault) if fault.code.is_retriable() => fault,
-            Err(fault) if fault.code == Code::OutOfOrderSequenceNumber => {
-                if !all.get(&lane).and_then(|batches| batches.failed).is_some_and(is_behind) {
-                    return Err(fault);
-                }
-                Fault::new(Code::NotEnoughReplicas, "an earlier batch of this producer must be retried first")
-            }
+            Err(fault) if fault.code.is_retriable() || is_gap(&fault) => fault,
             result => {
                 all.remove(&lane);
                 return result;
             }
         };
-        all.entry(lane).or_insert(Batches { oldest: sequence, failed: None }).failed = Some(sequence);
-        Err(fault)
+        let batches = all.entry(lane).or_insert(Batches { oldest: sequence, gaps: 0 });
+        batches.gaps = if is_gap(&fault) { batches.gaps.saturating_add(1) } else { 0 };
+        match batches.gaps {
+            1..=GAPS_MAX => {
+                Err(Fault::new(Code::NotEnoughReplicas, "an earlier batch must be retried first"))
+            }
+            _ => Err(fault),
+        }
     }
 }
