@@ -82,7 +82,6 @@ pub(super) fn note_more(shown: u64) {
 }
 
 /// Prints a hint on standard error.
-#[cfg(feature = "node")]
 pub(super) fn note(text: &str) {
     let _ = writeln!(std::io::stderr(), "{text}"); // nobody may be reading
 }

@@ -13,6 +13,9 @@ use super::secret::{self, To};
 use super::table::table;
 use super::units::rfc3339;
 
+/// From this format version on, the user who deletes another inherits that user's bindings.
+const HEIRS_VERSION: u32 = 6;
+
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
     /// Create a user. The first user must be an administrator, and creating it enables authentication.
@@ -111,7 +114,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         }
         Cmd::Delete(args) => {
             let client = args.options.client()?;
-            let has_heirs = client.cluster().version().await?.active >= quorate_machine::versions::OUTBOXES;
+            let has_heirs = client.cluster().version().await?.active >= HEIRS_VERSION;
             let is_own = client.users().who_am_i().await?.is_none_or(|(me, _)| me.name == args.name);
             client.users().delete(&args.name).await?;
             let topology = match has_heirs {

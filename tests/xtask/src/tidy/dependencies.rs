@@ -169,6 +169,14 @@ fn the_client_builds_without_server_dependencies() {
     assert_none(&heavy, "every user of the client would compile these");
 }
 
+#[test]
+fn the_client_only_command_builds_without_the_server() {
+    let is_server = |line: &String| ["openraft ", "heed "].iter().any(|name| line.starts_with(name));
+    let packages = resolved("-p quorate-cli --no-default-features --edges normal");
+    let server: Vec<String> = packages.into_iter().filter(is_server).collect();
+    assert_none(&server, "make the dependency that needs these optional, in the feature `node`");
+}
+
 fn table_of(path: &str) -> toml::Table {
     fs::read_to_string(root().join(path)).expect("a file of cargo's").parse().expect("TOML")
 }
