@@ -31,9 +31,9 @@ pub fn apply(store: &mut impl Store, entry: &Bytes) {
 pub fn setup(consumes: bool) -> Bytes {
     let namespace = "default".to_owned();
     let settings = Settings { order: Order::None.into(), ..Settings::default() };
-    let mut verbs = vec![
-        Op::CreateQueue(CreateQueue { namespace: namespace.clone(), name: "q".into(), settings }),
-    ];
+    let queue =
+        CreateQueue { namespace: namespace.clone(), name: "q".into(), settings, ..CreateQueue::default() };
+    let mut verbs = vec![Op::CreateQueue(queue)];
     verbs.extend((1..=PRODUCERS).map(|producer| {
         Op::OpenProducer(OpenProducer {
             namespace: namespace.clone(),
@@ -81,6 +81,7 @@ fn publish_by(producer: u64, n: u64, messages: u32, body_bytes: usize) -> Op {
         acked_seq: first_seq - 1,
         lengths,
         messages,
+        ..Publish::default()
     })
 }
 
@@ -88,9 +89,14 @@ fn publish_by(producer: u64, n: u64, messages: u32, body_bytes: usize) -> Op {
 pub fn ack(n: u64) -> Op {
     let first = n * u64::from(MESSAGES) + 1;
     let outcome = Outcome::Ack.into();
-    let range =
-        SettleRange { first_position: first, count: MESSAGES, first_token: first, outcome, delay_ms: 0 };
-    Op::Settle(Settle { consumer: CONSUMER, ranges: vec![range] })
+    let range = SettleRange {
+        first_position: first,
+        count: MESSAGES,
+        first_token: first,
+        outcome,
+        ..SettleRange::default()
+    };
+    Op::Settle(Settle { consumer: CONSUMER, ranges: vec![range], ..Settle::default() })
 }
 
 /// A store in memory after [`setup`].
