@@ -227,7 +227,7 @@ struct Padding {
     bytes: Bytes,
 }
 
-/// Sends `first` and so much padding, and leaves the stream open. Returns the response if a message starts it.
+/// Sends `first` with padding, and leaves the stream open. Returns the response if it starts with a message.
 async fn call_padded(channel: &mut Channel, path: &str, first: &[u8], padding: usize) -> Option<Body> {
     let padding = Padding { bytes: vec![0; padding].into() }.encode_to_vec();
     let length = (first.len() + padding.len()) as u32;
