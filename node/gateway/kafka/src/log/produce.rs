@@ -12,6 +12,7 @@ use kafka_protocol::messages::produce_response::{
 use quorate_machine::command::{Permission, Sequence};
 use quorate_machine::reply::Appended;
 use quorate_node::service::Context;
+use quorate_terms::limits::QUEUE_NAME_BYTES_MAX;
 
 use super::unconfirmed::Unconfirmed;
 use crate::caller::{Caller, Partitions, permit};
@@ -96,7 +97,9 @@ struct Start<'a> {
 
 impl Start<'_> {
     async fn append(&mut self, topic: &str, partition: i32, bytes: &[u8]) -> BoxFuture<'static, Stored> {
-        let batch = wire::decode::sequence(bytes).map(|Sequence { producer, epoch, first, .. }| {
+        // No topic has a longer name, and the connection would keep it in memory.
+        let sequence = wire::decode::sequence(bytes).filter(|_| topic.len() <= QUEUE_NAME_BYTES_MAX);
+        let batch = sequence.map(|Sequence { producer, epoch, first, .. }| {
             ((topic.to_owned(), partition, producer, epoch), first)
         });
         let follows = batch.clone().is_some_and(|(lane, first)| self.unconfirmed.begin(lane, first));
