@@ -154,6 +154,17 @@ def test_malformed_batches_are_refused_whole(target):
         assert link.produce(create(address), crafted(good)) == (Code.NONE, 0)
 
 
+def test_a_connection_does_not_keep_overlong_topic_names(target):
+    """The names add up to 500 MB, and an idempotent producer may retry each batch."""
+    data = [{"records": batch(b"value", by=(1, 0), sequence=0)}]
+    with Link(target[0]) as link:
+        for first in range(0, 16_000, 32):
+            topics = [{"name": f"{it:032000}", "partition_data": data} for it in range(first, first + 32)]
+            answer = link.call("Produce", 8, acks=1, timeout_ms=5000, topic_data=topics)
+            codes = {it.partition_responses[0].error_code for it in answer.responses}
+            assert codes == {Code.UNKNOWN_TOPIC_OR_PARTITION}
+
+
 def zstd_zeros(size):
     """One frame of run-length blocks, which asks for a window of 128 MiB."""
     block = (128 << 10 << 3 | 2).to_bytes(3, "little") + b"\0"
