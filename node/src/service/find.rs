@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use prost::Message as _;
 use quorate_machine::command::Permission;
 use quorate_machine::message::Message;
 use quorate_machine::read::{Peeked, QueueSummary, State, Status};
@@ -10,6 +11,7 @@ use quorate_machine::reply::Refusal;
 use super::access::{Need, Subject};
 use super::error::QueryError;
 use super::search::Search;
+use super::send_budget::LEAST_BYTES;
 use super::{Context, Service};
 
 /// A call ends with the queue at which it has searched this many subscriptions.
@@ -54,8 +56,13 @@ impl Service {
             next.is_none()
         };
         self.summaries(context, after, collect).await?;
-        let mut found = Vec::new();
+        let mut found: Vec<Matches> = Vec::new();
         for (queue, subscription, has_parked) in sources {
+            // Many calls can wait here at once, each with its earlier matches.
+            let held = found.iter().flat_map(|one| one.messages.values());
+            let bytes: usize = held.map(|(_, message)| message.encoded_len()).sum();
+            let reserve = || self.send_budget().try_acquire(context.owner(), bytes);
+            let _earlier = (bytes > LEAST_BYTES).then(reserve).transpose()?;
             let search =
                 Search { queue, subscription, text: text.into(), newest_first: true, ..Search::default() };
             match self.find_in(context, search, has_parked).await {

@@ -3,6 +3,8 @@
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 
+use serde_json::json;
+
 use super::{BATCH, admin_token, api_of, each, single, stats, with_token};
 use crate::harness::frames::{self, DATA, END_HEADERS, HEADERS, frame};
 use crate::harness::{Cluster, Node, s, until};
@@ -186,20 +188,36 @@ fn auto_ack_receive_delays_the_ack_until_memory_for_the_response_is_available() 
 fn simultaneous_reads_of_large_messages_stay_within_the_send_budget() {
     for path in ["messages", "messages/1?max_body_bytes=1", "subscriptions/default/messages"] {
         let (cluster, api) = single(&[], "");
-        let node = &cluster.nodes()[0];
         for bytes in [(4 << 20) - 1024, 2048] {
             api.ok(PUBLISH, vec![b'x'; bytes]);
         }
-        let (before, request) = (peak_mib(node), head(&format!("GET /v1/queues/q/{path}"), 0));
-        let (start, end) = request.split_at(request.len() - 1);
-        let mut readers: Vec<_> = (0..128).map(|_| open(node, start)).collect();
-        readers.iter_mut().for_each(|reader| reader.write_all(end.as_bytes()).unwrap());
-        for status in readers.iter().map(status_line) {
-            assert!(status.ends_with("200") || status.ends_with("429"), "{path}: {status}");
-        }
-        let grown = peak_mib(node) - before;
-        assert!(grown < 256, "{path}: the node took {grown} MiB");
+        assert_simultaneous_reads_are_bounded(&cluster.nodes()[0], &format!("/v1/queues/q/{path}"), 128);
     }
+}
+
+/// A search keeps the headers of its matches: here 7 MB, from eight subscriptions.
+#[test]
+fn simultaneous_searches_of_all_queues_stay_within_the_send_budget() {
+    let (cluster, api) = single(&[], "");
+    for nth in 1..8 {
+        api.ok(&format!("PUT /v1/queues/q/subscriptions/s{nth}"), "");
+    }
+    let message = json!({ "headers": { "a": "x".repeat(60_000) }, "body": "order" });
+    api.header(BATCH).ok(PUBLISH, json!({ "messages": vec![message; 15] }).to_string());
+    assert_eq!(each(&api.get("/v1/search?text=order")["subscriptions"], "queue"), ["q"; 8]);
+    assert_simultaneous_reads_are_bounded(&cluster.nodes()[0], "/v1/search?text=order", 48);
+}
+
+fn assert_simultaneous_reads_are_bounded(node: &Node, path: &str, count: usize) {
+    let (before, request) = (peak_mib(node), head(&format!("GET {path}"), 0));
+    let (start, end) = request.split_at(request.len() - 1);
+    let mut readers: Vec<_> = (0..count).map(|_| open(node, start)).collect();
+    readers.iter_mut().for_each(|reader| reader.write_all(end.as_bytes()).unwrap());
+    for status in readers.iter().map(status_line) {
+        assert!(status.ends_with("200") || status.ends_with("429"), "{path}: {status}");
+    }
+    let grown = peak_mib(node) - before;
+    assert!(grown < 256, "{path}: the node took {grown} MiB");
 }
 
 #[test]

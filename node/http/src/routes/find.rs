@@ -14,6 +14,7 @@ use super::status::{self, MessageStatus};
 use crate::extract::{Caller, Query};
 use crate::json::message::Message;
 use crate::json::progress::{Progress, progress};
+use crate::json::respond;
 use crate::partitions::Outcome;
 use crate::partitions::summaries::partitioned;
 use crate::problem::{Problem, Result};
@@ -107,10 +108,17 @@ async fn find_messages(
     let mut found = found.into_iter().map(shown).collect::<Result<Vec<_>>>()?;
     // No partition has a queue that partition 0 lacks, so their pages reach at least as far.
     let mut answers = caller.again().each::<AllMatches>(1..queues.values().copied().max().unwrap_or(0));
-    while let Some((_, answer)) = answers.next().await {
+    let mut bytes = found.iter().map(|(_, one)| one.get().len()).sum();
+    loop {
+        // Many requests can wait here at once, each with the earlier partitions' matches.
+        let _earlier = respond::reserve(service, &caller.context, bytes)?;
+        let Some((_, answer)) = answers.next().await else { break };
         for one in answer?.subscriptions {
             let Named { queue } = serde_json::from_str(one.get()).map_err(Problem::internal)?;
-            found.extend(queues.contains_key(&queue).then_some((queue, one)));
+            if queues.contains_key(&queue) {
+                bytes += one.get().len();
+                found.push((queue, one));
+            }
         }
     }
     found.sort_by(|one, other| one.0.cmp(&other.0));
