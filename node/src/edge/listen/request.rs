@@ -251,7 +251,8 @@ impl Gathered {
         let Some(budget) = self.budgets.of(length) else { return Some(data) };
         let (mut sender, counted) = (DefaultHasher::new(), length.max(LEAST_BYTES));
         self.credentials.hash(&mut sender);
-        let share = budget.share(format!("{} {:x}", counted.ilog(8), sender.finish()));
+        let owner = format!("{} {:x}", counted.ilog(8), sender.finish());
+        let share = budget.share(if planted(Bug::RequestBudgetShared) { String::new() } else { owner });
         match share.try_acquire(counted) {
             Some(held) => {
                 self.held = Some(held);
