@@ -101,6 +101,23 @@ fn dev_cluster_warns_if_restarted_with_fewer_nodes() {
 }
 
 #[test]
+fn dev_and_serve_report_a_data_directory_of_the_other_command() {
+    let scratch = tempfile::tempdir().unwrap();
+    let (dir, node) = (scratch.path().to_str().unwrap(), scratch.path().join("n1"));
+    Dev::start(1, &["--data-dir", dir], scratch.path()).interrupt().ok();
+    let dev = Command::new("", &["dev", "--port-base", "0", "--data-dir", node.to_str().unwrap()]);
+    dev.run().fails(2, &["single node", "quorate serve"]);
+    assert!(!node.join("n1").exists());
+
+    let base = ports::free_row(3);
+    let [client, peer, http] = [0, 1, 2].map(|nth| format!("127.0.0.1:{}", base + nth));
+    let addresses = ["--client-addr", &client, "--peer-addr", &peer, "--http-addr", &http];
+    let own = ["serve", "--name", "n1", "--data-dir", dir, "--bootstrap", &format!("n1={peer}")];
+    let serve = Command::new("", &[&own[..], &addresses].concat()).start();
+    until("the warning", s(30), || serve.complained().contains("run `quorate dev` instead").then_some(()));
+}
+
+#[test]
 fn secure_dev_server_tells_the_user_about_its_admin_token_file() {
     let scratch = tempfile::tempdir().unwrap();
     let dir = scratch.path().join("my data");

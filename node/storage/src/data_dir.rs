@@ -126,6 +126,11 @@ impl DataDir {
         remove(self.path(), |name| name == RESTORING)
     }
 
+    /// Whether this is a node's data directory. It changes nothing.
+    pub fn is_at(path: &Path) -> bool {
+        names(path).is_ok_and(|names| names.iter().any(|name| name.starts_with(IDENTITY)))
+    }
+
     /// The damage that was met in a directory, if any.
     pub fn damage(path: &Path) -> Option<String> {
         fs::read_to_string(path.join(DAMAGED)).ok()

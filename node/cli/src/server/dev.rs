@@ -7,6 +7,7 @@ use std::sync::Arc;
 use quorate_node::config::Invalid;
 use quorate_node::{Components, Config, Node, StartError};
 use quorate_raft::transport::Reserved;
+use quorate_storage::DataDir;
 
 use super::amqp::Amqp;
 use super::log::{self, Log};
@@ -112,9 +113,16 @@ impl Args {
         Ok(())
     }
 
-    fn check_data_dir(&self) {
+    fn check_data_dir(&self) -> Result<(), Failure> {
         let dir = self.data_dir.display();
         let stored = (1..=9).rfind(|node| self.data_dir.join(format!("n{node}")).exists()).unwrap_or(0);
+        // A new, empty cluster beside a restored node would look like an empty backup.
+        if !self.ephemeral && stored == 0 && DataDir::is_at(&self.data_dir) {
+            return Err(Failure::usage(
+                format!("{dir} is the data directory of a single node, which `dev` cannot run"),
+                "start it with `quorate serve --name NAME --data-dir DIR`, or give another --data-dir",
+            ));
+        }
         if self.ephemeral && self.data_dir != Path::new(DATA_DIR) {
             warn(&format!("--ephemeral keeps no data, so {dir} is not used"));
         } else if !self.ephemeral && stored > self.nodes {
@@ -123,6 +131,7 @@ impl Args {
                  use --nodes {stored}, or another --data-dir"
             ));
         }
+        Ok(())
     }
 
     /// Where a client on this host connects.
@@ -147,7 +156,7 @@ impl Drop for Ephemeral {
 /// Runs until Ctrl-C or SIGTERM, or until its terminal is closed.
 pub async fn run(args: Args) -> Result<(), Failure> {
     args.check_listen()?;
-    args.check_data_dir();
+    args.check_data_dir()?;
     let log = Log { levels: log::levels(LOG).map_err(wrong_log)?, is_json: false };
     log::to_stderr(log);
     let mut parts = Components {

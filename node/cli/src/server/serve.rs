@@ -8,6 +8,7 @@ use quorate_node::descriptors;
 use quorate_node::service::traces::Traces;
 use quorate_node::{Components, Config, Node, StartError, pod};
 use quorate_raft::Fatal;
+use quorate_storage::DataDir;
 use quorate_storage::disk::{DiskRunner as _, Threads};
 use tokio::time::Instant;
 
@@ -52,6 +53,7 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     let collector = settings.otlp_endpoint().map(|endpoint| Collector::at(endpoint, &config.name));
     let collector = collector.transpose().map_err(|e| wrong(e.into()))?.map(Arc::new);
     let levels = log::to_stderr(settings.log().map_err(wrong)?);
+    warn_of_dev_directory(&config);
     fit_descriptors(&mut config, 1);
     amqp.connections_max = amqp.connections_max.min(config.client_connections_max.div_ceil(2));
     let name = config.name.clone();
@@ -100,6 +102,14 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
         ));
     }
     Err(failed(&name, config.pod_uid.is_some(), &why))
+}
+
+fn warn_of_dev_directory(config: &Config) {
+    let first = config.data_dir.join("n1");
+    if DataDir::is_at(&first) && !DataDir::is_at(&config.data_dir) {
+        let first = first.display();
+        tracing::warn!("starting without data; to use the data in {first}, run `quorate dev` instead");
+    }
 }
 
 /// Runs the node until it is to stop, or cannot go on.
