@@ -212,7 +212,7 @@ fn assert_simultaneous_reads_are_bounded(node: &Node, path: &str, count: usize) 
     let (before, request) = (peak_mib(node), head(&format!("GET {path}"), 0));
     let (start, end) = request.split_at(request.len() - 1);
     let mut readers: Vec<_> = (0..count).map(|_| open(node, start)).collect();
-    readers.iter_mut().for_each(|reader| reader.write_all(end.as_bytes()).unwrap());
+    readers.iter_mut().for_each(|reader| reader.write_all(end.as_bytes()).expect("it reads"));
     for status in readers.iter().map(status_line) {
         assert!(status.ends_with("200") || status.ends_with("429"), "{path}: {status}");
     }
