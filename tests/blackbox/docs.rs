@@ -282,10 +282,12 @@ fn documented_membership_commands_work() {
     let here = |line: &str, node: u16| {
         let mut line = line.replace("--data-dir data", &format!("--data-dir data{node}"));
         for host in 1..=4 {
-            line = line.replace(&format!("host{host}:7401"), &format!("127.0.0.1:{}", base + host * 10 - 9));
+            for port in 0..3 {
+                let local = format!("127.0.0.1:{}", base + host * 10 - 10 + port);
+                line = line.replace(&format!("host{host}:{}", 7400 + port), &local);
+            }
         }
-        let own = |port: u16| format!("127.0.0.1:{}", base + node * 10 - 10 + port);
-        format!("exec {line} --client-addr {} --http-addr {}", own(0), own(2))
+        format!("exec {line}")
     };
     let start = |line: String| -> Running {
         let command = Command::of("sh", "", &["-e", "-c", &line]).current_dir(scratch.path());
@@ -300,7 +302,7 @@ fn documented_membership_commands_work() {
     // The other two of the list are started like the first, each under its own name.
     let others = (2..=3).map(|node| {
         let own = first.replace("--name n1", &format!("--name n{node}"));
-        own.replace("--peer-addr host1", &format!("--peer-addr host{node}"))
+        own.replace("-addr host1", &format!("-addr host{node}"))
     });
     let lines: Vec<String> = std::iter::once(first.clone()).chain(others).collect();
     let mut nodes: Vec<Running> = (1..).zip(lines).map(|(node, line)| start(here(&line, node))).collect();
