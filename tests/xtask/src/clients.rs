@@ -51,10 +51,20 @@ pub fn build() -> bool {
     })
 }
 
-pub fn check(folder: &str, what: &str) -> bool {
+/// The directory of a profile's output.
+pub fn built(profile: &str) -> PathBuf {
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| "target".into(), PathBuf::from);
-    let built = root().join(target).join("debug");
+    root().join(target).join(profile)
+}
+
+pub fn check(folder: &str, what: &str) -> bool {
+    check_with("debug", folder, what)
+}
+
+/// The same with the server of another profile.
+pub fn check_with(profile: &str, folder: &str, what: &str) -> bool {
     let mut script = command(&format!("{folder}/check.sh"));
-    script.arg(what).env("QUORATE_BIN", built.join("quorate")).env("QUORATE_NATIVE_DIR", built);
+    script.arg(what).env("QUORATE_BIN", built(profile).join("quorate"));
+    script.env("QUORATE_NATIVE_DIR", built("debug"));
     step(&format!("{folder} {what}"), || run(&mut script))
 }

@@ -18,7 +18,7 @@ const STEPS: [Step; 16] = [
     ("product", || ignored(PRODUCT)),
     ("conformance", || clients::build() && clients::check(clients::CONFORMANCE, "full")),
     ("amqp", || clients::build() && clients::check(clients::AMQP, "full")),
-    ("kafka", || clients::build() && clients::check(clients::KAFKA, "full")),
+    ("kafka", kafka),
     ("chaos", || clients::build() && clients::check(clients::CHAOS, "full")),
     ("overload", || clients::build() && clients::check(clients::OVERLOAD, "test")),
     ("kubernetes", || clients::build() && clients::check(clients::KUBERNETES, "test")),
@@ -98,10 +98,15 @@ fn benchmarks() -> bool {
     check("micro") & check("rivals")
 }
 
+/// librdkafka's test 174 has a time limit that an unoptimised server exceeds. `release` reuses this build.
+fn kafka() -> bool {
+    step("optimised server", || cargo("build --locked --package quorate-cli --profile dist", &[]))
+        && clients::check_with("dist", clients::KAFKA, "full")
+}
+
 /// The image's size limit applies only to an optimised server, which the product's tests do not have.
 fn release() -> bool {
-    let target = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
-    let server = Path::new(&target).join("dist/quorate");
+    let server = clients::built("dist").join("quorate");
     let image = || run::run(command("helm/image/test.sh").arg(&server));
     clients::dist(&[]) && clients::check("tests/release", "test") & step("image", image)
 }
