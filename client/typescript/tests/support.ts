@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
+import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { test as nodeTest, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -77,7 +78,15 @@ export function spyOnCalls(t: TestContext, op: string): () => number[] {
 export async function whilePaused(body: () => Promise<void>) {
   const child = serverOf(await cluster());
   child.kill('SIGSTOP');
-  await body().finally(() => child.kill('SIGCONT'));
+  try {
+    // On Linux, one thread takes the signal when it gets a core. Until then the others still answer.
+    if (process.platform === 'linux') {
+      await eventually(() => assert.match(readFileSync(`/proc/${child.pid}/status`, 'utf8'), /^State:\sT/m));
+    }
+    await body();
+  } finally {
+    child.kill('SIGCONT');
+  }
 }
 
 export function gate() {
