@@ -1,11 +1,14 @@
-"""What clients need from the surviving nodes after one is killed."""
+"""What clients need from a cluster after its nodes are killed."""
 
-from conformance.harness.common import until
+import pytest
+from confluent_kafka import KafkaError, Producer, TopicPartition
+from conformance.harness.common import PATIENCE, until
 
-from harness.broker import listens
+from harness.broker import listens, unique
 
-from .clients import create
-from .wire import Code, Link
+from .clients import consumer, create, send, settings
+from .wire import Code, Link, Transaction, leader_link
+from .workloads import EAGER
 
 
 def test_a_killed_node_stays_in_metadata(start):
@@ -33,3 +36,48 @@ def test_a_restarted_node_knows_the_topics_without_a_leader(start):
             [found] = answer.topics
             assert (found.name, found.error_code) == (topic, Code.NONE)
             assert [it.error_code for it in found.partitions] == [Code.LEADER_NOT_AVAILABLE] * 3
+
+
+def test_a_producer_commits_offsets_after_a_restart_of_all_nodes(start):
+    """librdkafka discards its brokers once all are down, but keeps one as the group's coordinator."""
+    cluster, group, errors = start(size=1), unique(), []
+    topic = create(cluster.bootstrap)
+    own = {"transactional.id": unique(), "error_cb": lambda error: errors.append(error.code())}
+    producer = Producer(settings(cluster.bootstrap, EAGER | own))
+    producer.init_transactions(PATIENCE)
+    with consumer(cluster.bootstrap, group, EAGER) as reader:
+        member = reader.consumer_group_metadata()
+
+    def commit(offset):
+        producer.begin_transaction()
+        send(producer, topic, [{"value": b"x"}])
+        producer.send_offsets_to_transaction([TopicPartition(topic, 0, offset)], member, PATIENCE)
+        producer.commit_transaction(PATIENCE)
+
+    commit(1)
+    cluster.kill_leader()
+    until("the outage", lambda: producer.poll(0) >= 0 and KafkaError._ALL_BROKERS_DOWN in errors)
+    cluster.heal()
+    commit(2)
+    with leader_link(cluster, topic) as link:
+        assert link.committed(group, topic, stable=True) == (Code.NONE, 2)
+
+
+def test_a_connection_is_closed_only_if_its_announced_offsets_do_not_arrive(cluster, topic, link):
+    with leader_link(cluster, topic) as kept, leader_link(cluster, topic) as closed:
+        complete, stalled, group = (
+            Transaction(kept, unique(), topic),
+            Transaction(closed, unique(), topic),
+            unique(),
+        )
+        complete.commit_offset(group, 1, link)
+        stalled.add_group(group)
+        with pytest.raises(ConnectionResetError):
+            closed.read_frame()
+        assert complete.end(commits=True) == Code.NONE
+
+    # The transaction is still open.
+    stalled.link = link
+    stalled.commit_offset(group, 2)
+    assert stalled.end(commits=True) == Code.NONE
+    assert link.committed(group, topic, stable=True) == (Code.NONE, 2)

@@ -240,11 +240,15 @@ class Transaction:
         self.sequence += 0 if code else len(values)
         return code, offset
 
-    def commit_offset(self, group, offset):
+    def add_group(self, group):
         who = self.who | {"group_id": group}
         assert settled(lambda: self.link.call("AddOffsetsToTxn", 1, **who).error_code) == Code.NONE
+
+    def commit_offset(self, group, offset, link=None):
+        """The offset itself is sent on `link`, if one is given."""
+        self.add_group(group)
         topics = [{"name": self.topic, "partitions": [{"committed_offset": offset}]}]
-        answer = self.link.call("TxnOffsetCommit", 2, topics=topics, **who)
+        answer = (link or self.link).call("TxnOffsetCommit", 2, topics=topics, group_id=group, **self.who)
         assert answer.topics[0].partitions[0].error_code == Code.NONE
 
     def end(self, commits):

@@ -18,6 +18,7 @@ use quorate_terms::partitions::{PARTITIONS_MAX, bind};
 use crate::fault::Fault;
 use crate::gateway::Shared;
 use crate::share;
+use crate::transactions::stalls::Announcement;
 
 /// What a connection has established.
 #[derive(Clone, Default)]
@@ -36,13 +37,15 @@ pub(crate) struct Caller {
     pub(crate) sessions: Arc<share::Sessions>,
     /// Held until the response is written.
     pub(crate) permits: Mutex<Vec<Permit>>,
+    /// Passed on to the connection.
+    pub(crate) announcement: Mutex<Option<Announcement>>,
     closes: AtomicBool,
 }
 
 impl Caller {
     pub(crate) fn new(gateway: Arc<Shared>, login: Arc<Login>, sessions: Arc<share::Sessions>) -> Self {
-        let (client_id, permits, closes) = Default::default();
-        Self { gateway, login, version: 0, client_id, sessions, permits, closes }
+        let (client_id, permits, announcement, closes) = Default::default();
+        Self { gateway, login, version: 0, client_id, sessions, permits, announcement, closes }
     }
 
     pub(crate) fn service(&self) -> &Service {

@@ -48,6 +48,7 @@ pub(crate) struct Shared {
     pub(crate) topics: topics::Known,
     pub(crate) groups: groups::Loaded,
     pub(crate) deadlines: transactions::Deadlines,
+    pub(crate) announced: transactions::stalls::Announced,
     /// The requests whose refusal was logged.
     pub(crate) unsupported: parking_lot::Mutex<std::collections::BTreeSet<i16>>,
     stop: CancellationToken,
@@ -69,6 +70,7 @@ impl Gateway {
             topics: topics::Known::default(),
             groups: groups::Loaded::default(),
             deadlines: transactions::Deadlines::default(),
+            announced: transactions::stalls::Announced::default(),
             unsupported: Default::default(),
             stop: stop.clone(),
         });

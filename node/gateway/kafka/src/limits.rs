@@ -50,6 +50,8 @@ pub const SESSION_TIMEOUT_MS: std::ops::RangeInclusive<i32> = 1000..=1_800_000;
 pub const INITIAL_REBALANCE_DELAY: Duration = Duration::from_millis(500);
 /// The longest timeout of a transaction.
 pub const TRANSACTION_TIMEOUT_MS_MAX: i32 = 60 * 60 * 1000;
+/// A connection is closed if the offsets that it has announced for a transaction take longer to arrive.
+pub const ANNOUNCED_OFFSETS_WAIT: Duration = Duration::from_secs(2);
 
 /// A call that another node has to answer.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(10);

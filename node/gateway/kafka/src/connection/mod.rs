@@ -27,6 +27,7 @@ use crate::limits::{
 use crate::log::produce;
 use crate::log::unconfirmed::Unconfirmed;
 use crate::share;
+use crate::transactions::stalls::{self, Announcement};
 use dispatch::{Head, Response};
 use sasl::Authentication;
 
@@ -39,6 +40,8 @@ struct Connection {
     authentication: Authentication,
     sessions: Arc<share::Sessions>,
     unconfirmed: Arc<Unconfirmed>,
+    /// Of the last request.
+    announcement: Option<Announcement>,
     responses: mpsc::Sender<Pending>,
 }
 
@@ -46,8 +49,9 @@ pub(crate) async fn serve(gateway: Arc<Shared>, accepted: KafkaConnection, liste
     let KafkaConnection { io, user, seat } = accepted;
     let ((from, to), (responses, pending)) = (tokio::io::split(io), mpsc::channel(IN_FLIGHT_MAX));
     let authentication = Authentication::new(&gateway, user, listener);
-    let (sessions, unconfirmed) = Default::default();
-    let mut connection = Connection { gateway, seat, authentication, sessions, unconfirmed, responses };
+    let (sessions, unconfirmed, announcement) = Default::default();
+    let mut connection =
+        Connection { gateway, seat, authentication, sessions, unconfirmed, announcement, responses };
     let reading = async move {
         let mut from = BufReader::new(from);
         while connection.next(&mut from).await.is_some() {}
@@ -83,6 +87,10 @@ impl Connection {
             biased;
             () = self.responses.closed() => return None,
             length = from.read_i32() => usize::try_from(length.ok()?).ok()?,
+            Some(()) = stalls::overdue(self.announcement.take()) => {
+                tracing::debug!("closing a Kafka connection: the offsets of its transaction did not arrive");
+                return None;
+            }
         };
         let busy = self.seat.busy();
         let (frame, _permit) = timeout(TRANSFER_TIMEOUT, self.read(from, length)).await.ok()??;
@@ -104,6 +112,7 @@ impl Connection {
                 true => self.authentication.handle(&caller, &self.seat, head, body).await,
                 false => dispatch::handle(&caller, head, body, Some(frame)).await,
             };
+            self.announcement = caller.announcement.lock().take();
             std::future::ready(response).boxed()
         };
         self.responses.send((response, busy)).await.ok()?;

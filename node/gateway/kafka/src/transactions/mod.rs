@@ -7,6 +7,7 @@
 pub(crate) mod admin;
 mod deadlines;
 pub(crate) mod requests;
+pub(crate) mod stalls;
 
 use std::sync::Arc;
 

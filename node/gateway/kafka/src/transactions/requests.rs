@@ -19,7 +19,7 @@ use quorate_node::service::Context;
 use quorate_node::service::access::Need;
 use quorate_node::service::logs::LedgerWrite;
 
-use super::{Partition, Phase, Transaction};
+use super::{Partition, Phase, Transaction, stalls};
 use crate::caller::{self, Caller, permit_key};
 use crate::fault::{Fault, Told as _};
 use crate::groups::offsets::{self, Offset};
@@ -207,7 +207,9 @@ pub(crate) async fn add_offsets(caller: &Caller, request: AddOffsetsToTxnRequest
         let mut own = load(caller, &request.transactional_id).await?;
         groups::permit(&own.context, groups::USE, &request.group_id)?;
         own.check(request.producer_id, request.producer_epoch)?;
-        own.add(&[], Some(&request.group_id)).await
+        own.add(&[], Some(&request.group_id)).await?;
+        stalls::announce(caller, &request.transactional_id);
+        Ok(())
     };
     build!(AddOffsetsToTxnResponse { error_code: add.await.map_err(told(caller, 2)).code() })
 }
@@ -218,6 +220,7 @@ pub(crate) async fn commit_offsets(
 ) -> TxnOffsetCommitResponse {
     let store = async {
         let (own, group) = (load(caller, &request.transactional_id).await?, request.group_id.as_str());
+        stalls::arrived(caller, &request.transactional_id);
         own.check(request.producer_id, request.producer_epoch)?;
         if own.state.phase() != Phase::Ongoing || own.state.groups.iter().all(|known| known != group) {
             return Err(Code::InvalidTxnState.into());
