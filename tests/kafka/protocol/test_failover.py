@@ -1,5 +1,7 @@
 """What clients need from a cluster after its nodes are killed."""
 
+from contextlib import ExitStack
+
 import pytest
 from confluent_kafka import KafkaError, Producer, TopicPartition
 from conformance.harness.common import PATIENCE, until
@@ -64,20 +66,25 @@ def test_a_producer_commits_offsets_after_a_restart_of_all_nodes(start):
 
 
 def test_a_connection_is_closed_only_if_its_announced_offsets_do_not_arrive(cluster, topic, link):
-    with leader_link(cluster, topic) as kept, leader_link(cluster, topic) as closed:
-        complete, stalled, group = (
-            Transaction(kept, unique(), topic),
-            Transaction(closed, unique(), topic),
-            unique(),
-        )
+    group = unique()
+    with ExitStack() as stack:
+        links = [stack.enter_context(leader_link(cluster, topic)) for _ in range(5)]
+        complete, aborted, *stalled = [Transaction(it, unique(), topic) for it in links]
         complete.commit_offset(group, 1, link)
-        stalled.add_group(group)
-        with pytest.raises(ConnectionResetError):
-            closed.read_frame()
-        assert complete.end(commits=True) == Code.NONE
+        aborted.add_group(group)
+        assert aborted.end(commits=False) == Code.NONE
+        for one in stalled:
+            one.add_group(group)
+        # Neither another request nor a second announcement stands in for the offsets.
+        stalled[1].begin()
+        stalled[2].add_group(group)
 
-    # The transaction is still open.
-    stalled.link = link
-    stalled.commit_offset(group, 2)
-    assert stalled.end(commits=True) == Code.NONE
-    assert link.committed(group, topic, stable=True) == (Code.NONE, 2)
+        for one in stalled:
+            with pytest.raises(ConnectionResetError):
+                one.link.read_frame()
+        assert complete.end(commits=True) == aborted.end(commits=False) == Code.NONE
+
+    # Their transactions are still open.
+    for one in stalled:
+        one.link = link
+        assert one.end(commits=True) == Code.NONE

@@ -40,7 +40,6 @@ struct Connection {
     authentication: Authentication,
     sessions: Arc<share::Sessions>,
     unconfirmed: Arc<Unconfirmed>,
-    /// Of the last request.
     announcement: Option<Announcement>,
     responses: mpsc::Sender<Pending>,
 }
@@ -87,7 +86,7 @@ impl Connection {
             biased;
             () = self.responses.closed() => return None,
             length = from.read_i32() => usize::try_from(length.ok()?).ok()?,
-            Some(()) = stalls::overdue(self.announcement.take()) => {
+            Some(()) = stalls::overdue(&mut self.announcement) => {
                 tracing::debug!("closing a Kafka connection: the offsets of its transaction did not arrive");
                 return None;
             }
@@ -112,7 +111,7 @@ impl Connection {
                 true => self.authentication.handle(&caller, &self.seat, head, body).await,
                 false => dispatch::handle(&caller, head, body, Some(frame)).await,
             };
-            self.announcement = caller.announcement.lock().take();
+            self.announcement = caller.announcement.lock().take().or(self.announcement.take());
             std::future::ready(response).boxed()
         };
         self.responses.send((response, busy)).await.ok()?;

@@ -220,7 +220,7 @@ pub(crate) async fn commit_offsets(
 ) -> TxnOffsetCommitResponse {
     let store = async {
         let (own, group) = (load(caller, &request.transactional_id).await?, request.group_id.as_str());
-        stalls::arrived(caller, &request.transactional_id);
+        stalls::cancel(caller, &request.transactional_id);
         own.check(request.producer_id, request.producer_epoch)?;
         if own.state.phase() != Phase::Ongoing || own.state.groups.iter().all(|known| known != group) {
             return Err(Code::InvalidTxnState.into());
@@ -265,6 +265,7 @@ pub(crate) async fn end(caller: &Caller, request: EndTxnRequest) -> EndTxnRespon
     let end = async {
         let mut own = load(caller, &request.transactional_id).await?;
         own.check(request.producer_id, request.producer_epoch)?;
+        stalls::cancel(caller, &request.transactional_id);
         match (own.state.phase(), request.committed) {
             (Phase::Ongoing, commits) => {
                 own.state.set_phase(if commits { Phase::PrepareCommit } else { Phase::PrepareAbort });

@@ -4,11 +4,11 @@
 //! restart of the cluster (its issues 5511 and 5456). It looks for the current one only when one of its
 //! connections changes state, so the gateway closes the connection of the announcement.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep_until};
 
 use crate::caller::Caller;
 use crate::gateway::Shared;
@@ -17,35 +17,45 @@ use crate::limits::ANNOUNCED_OFFSETS_WAIT;
 /// A namespace and a transactional id.
 type Key = (String, String);
 
-/// The producers whose offsets have not arrived. They may come on another connection.
+/// The deadline of each producer whose offsets have not arrived. They may come on another connection.
 #[derive(Default)]
-pub(crate) struct Announced(Mutex<BTreeSet<Key>>);
+pub(crate) struct Announced(Mutex<BTreeMap<Key, Instant>>);
 
-/// An entry of [`Announced`]. Its connection holds it until the next request, which bounds the set.
+/// An entry of [`Announced`]. Each connection holds only its latest, which bounds the map.
 pub(crate) struct Announcement {
     gateway: Arc<Shared>,
     key: Key,
+    deadline: Instant,
 }
 
 pub(super) fn announce(caller: &Caller, id: &str) {
-    let key = (caller.login.namespace.clone(), id.to_owned());
-    caller.gateway.announced.0.lock().insert(key.clone());
-    *caller.announcement.lock() = Some(Announcement { gateway: Arc::clone(&caller.gateway), key });
+    let (gateway, key) = (Arc::clone(&caller.gateway), (caller.login.namespace.clone(), id.to_owned()));
+    let deadline = Instant::now() + ANNOUNCED_OFFSETS_WAIT;
+    gateway.announced.0.lock().insert(key.clone(), deadline);
+    *caller.announcement.lock() = Some(Announcement { gateway, key, deadline });
 }
 
-pub(super) fn arrived(caller: &Caller, id: &str) {
+/// The offsets have arrived, or the transaction ends without them.
+pub(super) fn cancel(caller: &Caller, id: &str) {
     caller.gateway.announced.0.lock().remove(&(caller.login.namespace.clone(), id.to_owned()));
 }
 
-/// Returns `Some` if the offsets do not arrive in time.
-pub(crate) async fn overdue(announcement: Option<Announcement>) -> Option<()> {
-    let announcement = announcement?;
-    sleep(ANNOUNCED_OFFSETS_WAIT).await;
-    announcement.gateway.announced.0.lock().contains(&announcement.key).then_some(())
+/// Returns `Some` if the offsets do not arrive in time. It is cancel safe.
+pub(crate) async fn overdue(announcement: &mut Option<Announcement>) -> Option<()> {
+    sleep_until(announcement.as_ref()?.deadline).await;
+    announcement.take()?.remove().then_some(())
+}
+
+impl Announcement {
+    /// Returns false if it was cancelled, or replaced by a later one.
+    fn remove(&self) -> bool {
+        let mut all = self.gateway.announced.0.lock();
+        all.get(&self.key) == Some(&self.deadline) && all.remove(&self.key).is_some()
+    }
 }
 
 impl Drop for Announcement {
     fn drop(&mut self) {
-        self.gateway.announced.0.lock().remove(&self.key);
+        self.remove();
     }
 }
