@@ -51,7 +51,9 @@ class Transactional:
 
     def __init__(self, bootstrap):
         self.bootstrap, self.topic, self.group = bootstrap, create(bootstrap, PARTITIONS), unique()
-        self.producer = Producer(settings(bootstrap, EAGER | {"transactional.id": unique()}))
+        # As docs/from-kafka.md advises: after kills in quick succession, all nodes can seem to be down.
+        own = {"transactional.id": unique(), "metadata.recovery.strategy": "none"}
+        self.producer = Producer(settings(bootstrap, EAGER | own))
         self.committed, self.aborted, self.stale_offsets, self.progress = [], [], [], 0
 
     def attempt(self, call, *arguments):
