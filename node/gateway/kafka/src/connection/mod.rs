@@ -111,7 +111,7 @@ impl Connection {
                 true => self.authentication.handle(&caller, &self.seat, head, body).await,
                 false => dispatch::handle(&caller, head, body, Some(frame)).await,
             };
-            self.announcement = caller.announcement.lock().take().or(self.announcement.take());
+            self.announcement = caller.announcement.lock().take().or_else(|| self.announcement.take());
             std::future::ready(response).boxed()
         };
         self.responses.send((response, busy)).await.ok()?;
