@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use quorate_proto::v1::{self, JoinKind, JoinOutcome};
+use quorate_terms::joins::{
+    CHILDREN_MAX, EVENT_BYTES_MAX, EVENT_HEADER, EVENT_PREFIX, FAN_IN_PREFIX, TIMEOUT_HEADER,
+};
 use quorate_terms::limits::HEADERS_MAX;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -12,21 +16,60 @@ use crate::error::Error;
 use crate::json;
 use crate::message::Message;
 use crate::queue::Queue;
-use crate::transaction::coordination::{Continuation, Coordinated, Step};
-use crate::transaction::{EVENT, Transaction};
+use crate::transaction::{self, Committed, Transaction};
 
-const CHILDREN_MAX: u32 = 100_000;
-/// It has to fit in a header.
-const EVENT_BYTES_MAX: usize = 4096;
+/// Name of the header in which the message of [`Transaction::wait_for_event`] carries the event, as JSON.
+pub const EVENT: &str = EVENT_HEADER;
+
+/// What a step of a fan-in or an event did. See [`Transaction::commit_with_outcomes`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StepOutcome {
+    /// It completed the fan-in, or brought an event and its waiter together. The message is published.
+    Delivered,
+    /// It is recorded, and waits for other children, for its signal or for its waiter.
+    Kept,
+    /// The fan-in or the waiter had timed out, or the waiter was cancelled. Nobody gets it.
+    Late,
+    /// It repeats an earlier step, and has no effect.
+    Duplicate,
+    /// Another partition has the name's record, and applies the step exactly once.
+    Relayed,
+    /// An outcome that this version of the client does not know.
+    Unknown,
+}
+
+impl StepOutcome {
+    /// Its name in lower case, such as `delivered`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Delivered => "delivered",
+            Self::Kept => "kept",
+            Self::Late => "late",
+            Self::Duplicate => "duplicate",
+            Self::Relayed => "relayed",
+            Self::Unknown => "unknown",
+        }
+    }
+
+    fn from_wire(wire: i32) -> Self {
+        match JoinOutcome::try_from(wire) {
+            Ok(JoinOutcome::Delivered) => Self::Delivered,
+            Ok(JoinOutcome::Kept) => Self::Kept,
+            Ok(JoinOutcome::Late) => Self::Late,
+            Ok(JoinOutcome::Duplicate) => Self::Duplicate,
+            Ok(JoinOutcome::Relayed) => Self::Relayed,
+            Ok(JoinOutcome::Unspecified) | Err(_) => Self::Unknown,
+        }
+    }
+}
 
 impl Transaction {
     /// Marks child `index` (from 0) of the fan-in `name` as done. The transaction that completes all `of`
-    /// children, at most 100,000, publishes its `message`. A repeated child has no effect.
+    /// children, at most 100,000, publishes its `message`. A repeated child has no effect. The children may
+    /// run in any queue and partition.
     ///
     /// The state is in the key `fan-in/NAME`, which expires seven days after completion.
-    ///
-    /// With a partitioned queue, all children must have the same message key, `name` must contain that key,
-    /// and the transaction must come from `Job::local`. Otherwise it fails with `CROSS_PARTITION`.
     ///
     /// ```no_run
     /// # use quorate_client::{Job, Transaction};
@@ -37,20 +80,54 @@ impl Transaction {
     /// }
     /// ```
     pub fn fan_in<T, C: Codec<T>>(
-        mut self,
+        self,
         name: &str,
         (index, of): (u32, u32),
         queue: &Queue<T, C>,
         message: impl Into<Message<T>>,
     ) -> Self {
-        let then = match index < of && of <= CHILDREN_MAX {
-            true => self.continuation(queue, message.into()),
+        let join = match index < of && of <= CHILDREN_MAX {
+            true => self.continuation(queue, message.into()).map(|join| v1::Join { index, of, ..join }),
             false => Err(Error::Config(format!(
                 "fan-in {name:?}: child {index} of {of} is out of range; count from 0, up to {CHILDREN_MAX} children"
             ))),
         };
-        let step = self.encoded(then).map(|then| Step::Child { index, of, then });
-        self.with_step(format!("fan-in/{name}"), step)
+        self.with_join(JoinKind::Child, format!("{FAN_IN_PREFIX}{name}"), join)
+    }
+
+    /// Gives the fan-in `name`, which has `of` children, a timeout. If it is incomplete by then, this `message`
+    /// of at most 45 KiB is published instead of the children's, and later children are
+    /// [late](StepOutcome::Late). [`Delivery::timed_out`] recognises the message.
+    ///
+    /// Add it to the transaction that publishes the children. Only a fan-in's first timeout counts.
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use quorate_client::{Client, Error};
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let photos = client.queue::<u32>("photos");
+    /// let failed = client.queue::<u64>("failed-albums");
+    /// let both = client.transaction().publish(&photos, 0).publish(&photos, 1);
+    /// both.fan_in_timeout("album-7", 2, Duration::from_secs(600), &failed, 7).commit().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn fan_in_timeout<T, C: Codec<T>>(
+        self,
+        name: &str,
+        of: u32,
+        timeout: Duration,
+        queue: &Queue<T, C>,
+        message: impl Into<Message<T>>,
+    ) -> Self {
+        let timeout_ms = millis(timeout);
+        let join = match (1..=CHILDREN_MAX).contains(&of) {
+            true => self.continuation(queue, message.into()).map(|join| v1::Join { of, timeout_ms, ..join }),
+            false => Err(Error::Config(format!(
+                "fan-in {name:?}: it needs 1 to {CHILDREN_MAX} children, not {of}"
+            ))),
+        };
+        self.with_join(JoinKind::Timeout, format!("{FAN_IN_PREFIX}{name}"), join)
     }
 
     /// Publishes `message` once: when the event `name` is [signalled](Self::signal), or else after `timeout`.
@@ -58,27 +135,25 @@ impl Transaction {
     ///
     /// The state is in the key `event/NAME`. A name has one waiter. The message gets the id `event/NAME`, and
     /// has at most 45 KiB.
-    ///
-    /// With a partitioned queue, the rules of [`Transaction::fan_in`] apply. The message must go to the same
-    /// partition, and the signal must come from a client that is bound to it.
     pub fn wait_for_event<T, C: Codec<T>>(
-        mut self,
+        self,
         name: &str,
         timeout: Duration,
         queue: &Queue<T, C>,
         message: impl Into<Message<T>>,
     ) -> Self {
+        let key = format!("{EVENT_PREFIX}{name}");
         let mut message = message.into();
-        // A message that was passed on may carry an earlier event.
-        message.meta.headers.retain(|(name, _)| name != EVENT);
         if message.meta.key.is_empty() && message.meta.partition().is_none() {
             // Otherwise its id would take it to another partition.
             message.meta.set_partition(self.core.calls.bound());
         }
+        // A message that was passed on may carry an earlier event.
+        message.meta.headers.retain(|(name, _)| name != EVENT);
         // Another id could belong to another message, which would swallow this one or be cancelled for it.
-        let own_id = std::mem::replace(&mut message.meta.id, format!("event/{name}"));
+        let own_id = std::mem::replace(&mut message.meta.id, key.clone());
         let refuse = |what| Err(Error::Config(format!("event {name:?}: the message cannot have {what}")));
-        let then = match &message.meta {
+        let join = match &message.meta {
             _ if !own_id.is_empty() => refuse("an id of its own"),
             meta if meta.delay.is_some() || meta.deliver_at.is_some() => refuse("a delay of its own"),
             meta if meta.headers.len() >= HEADERS_MAX + usize::from(meta.partition().is_some()) => {
@@ -86,39 +161,73 @@ impl Transaction {
             }
             _ => self.continuation(queue, message),
         };
-        let step = self.encoded(then).map(|then| Step::Wait { timeout, then });
-        self.with_step(format!("event/{name}"), step)
+        self.with_join(JoinKind::Wait, key, join.map(|join| v1::Join { timeout_ms: millis(timeout), ..join }))
     }
 
-    /// Signals the event `name` with a JSON value of at most 4 KiB. Only the first signal counts. It cancels
-    /// the waiter's timer, which needs the permissions `manage` and `peek` on the waiter's queue.
-    pub fn signal(mut self, name: &str, value: &impl Serialize) -> Self {
+    /// Signals the event `name` with a JSON value of at most 4 KiB, from any partition. Only the first signal
+    /// counts. [`Transaction::commit_with_outcomes`] tells whether it came in time.
+    pub fn signal(self, name: &str, value: &impl Serialize) -> Self {
         let event = json::encode(value).and_then(|event| match event.len() {
             ..=EVENT_BYTES_MAX => Ok(String::from_utf8_lossy(&event).into_owned()),
             bytes => Err(format!("the event {name:?} has {bytes} bytes; the limit is {EVENT_BYTES_MAX}")),
         });
-        let step = self.encoded(event.map_err(Error::Encode)).map(|event| Step::Signal { event });
-        self.with_step(format!("event/{name}"), step)
+        let join = event.map(|event| v1::Join { event, ..v1::Join::default() }).map_err(Error::Encode);
+        self.with_join(JoinKind::Signal, format!("{EVENT_PREFIX}{name}"), join)
     }
 
-    fn with_step(mut self, key: String, step: Option<Step>) -> Self {
-        self.coordinated.extend(step.map(|step| Coordinated(key, step)));
+    /// Commits, and also returns the outcome of each step of a fan-in or an event, in order.
+    ///
+    /// ```no_run
+    /// # use quorate_client::{Client, Error, StepOutcome};
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let (_, outcomes) = client.transaction().signal("paid/7", &500).commit_with_outcomes().await?;
+    /// if outcomes == [StepOutcome::Late] {
+    ///     println!("the order has timed out; refund the payment");
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As for [`Transaction::commit`].
+    pub async fn commit_with_outcomes(mut self) -> Result<(Committed, Vec<StepOutcome>), Error> {
+        let done = self.respond().await?;
+        let outcomes = done.outcomes.iter().copied().map(StepOutcome::from_wire).collect();
+        Ok((transaction::results(done).0, outcomes))
+    }
+
+    fn with_join(mut self, kind: JoinKind, key: String, join: Result<v1::Join, Error>) -> Self {
+        let join = self.encoded(join).map(|join| v1::Join { kind: kind.into(), key, ..join });
+        self.parts.joins.extend(join);
         self
     }
 
+    /// A join with only its queue and message.
     fn continuation<T, C: Codec<T>>(
         &self,
         queue: &Queue<T, C>,
         mut message: Message<T>,
-    ) -> Result<Continuation, Error> {
+    ) -> Result<v1::Join, Error> {
+        message.meta.headers.retain(|(name, _)| name != TIMEOUT_HEADER);
         if let Some(context) = self.core.tracer.current() {
             context.put_into(&mut message.meta);
         }
-        Ok(Continuation::new(queue.name(), &queue.encode(message)?))
+        Ok(v1::Join { queue: queue.name().into(), message: queue.encode(message)?, ..v1::Join::default() })
     }
 }
 
+fn millis(timeout: Duration) -> u64 {
+    u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX).max(1)
+}
+
 impl<T> Delivery<T> {
+    /// Whether the timeout of [`Transaction::wait_for_event`] or [`Transaction::fan_in_timeout`] published
+    /// this message.
+    pub fn timed_out(&self) -> bool {
+        let is_timer = self.meta.id.starts_with(EVENT_PREFIX) && self.meta.header(EVENT).is_none();
+        is_timer || self.meta.header(TIMEOUT_HEADER).is_some()
+    }
+
     /// The event for which [`Transaction::wait_for_event`] published this message; `None` after a timeout.
     ///
     /// # Errors

@@ -126,6 +126,7 @@ pub use consumer::{
 };
 pub use copying::{Copied, Copying};
 pub use error::{Details, EndpointAnswer, Error, Reason, Refusal, Unmet};
+pub use joins::{EVENT, StepOutcome};
 pub use kv::{Kv, KvEntry, Snapshot};
 pub use message::{Message, Meta};
 pub use message_status::{Finish, MessageStatus};
@@ -150,6 +151,6 @@ pub use topology::{
     Binding, DeadLetter, DeclaredQueue, Exchange, ExchangeKind, QueueOptions, ReadyLimit, Topology,
 };
 pub use trace::{ScopeTracer, TRACEPARENT, TRACESTATE, TraceContext, Tracer};
-pub use transaction::{Committed, EVENT, Placed, Skipped, Tolerance, Transaction};
+pub use transaction::{Committed, Placed, Skipped, Tolerance, Transaction};
 pub use users::{Grant, NewUser, Permission, Proof, Resource, Token, User, Users};
 pub use worker::{Batches, Handled, Job, OnConflict, OnUndecodable, Worker, Working};

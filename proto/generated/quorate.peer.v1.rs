@@ -124,6 +124,9 @@ pub struct NamespaceUsage {
     /// Messages and definitions that wait for other partitions.
     #[prost(uint64, tag = "15")]
     pub in_transit: u64,
+    /// A queue that some of those are for.
+    #[prost(string, tag = "16")]
+    pub awaited_queue: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GatewayCall {
@@ -143,6 +146,9 @@ pub struct RelayRequest {
     /// Only checks whether its first parcel has a target.
     #[prost(bool, tag = "3")]
     pub is_probe: bool,
+    /// Only asks which of these taken parcels of the command's outbox are pending.
+    #[prost(uint64, repeated, tag = "4")]
+    pub taken: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RelayResponse {
@@ -161,6 +167,15 @@ pub struct RelayResponse {
     /// For each of those messages, the delay that its exchange gives it; 0: none.
     #[prost(uint64, repeated, tag = "5")]
     pub delays_ms: ::prost::alloc::vec::Vec<u64>,
+    /// The taken parcels with messages that have not reached their last partition.
+    #[prost(uint64, repeated, tag = "6")]
+    pub pending: ::prost::alloc::vec::Vec<u64>,
+    /// For a probe with a join: the partition in this shard that has its record.
+    #[prost(uint32, optional, tag = "7")]
+    pub home: ::core::option::Option<u32>,
+    /// For a probe that a quota refuses: that quota.
+    #[prost(uint64, tag = "8")]
+    pub limit: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupPart {

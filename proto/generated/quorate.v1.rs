@@ -1530,6 +1530,18 @@ pub struct Obstacle {
     /// The concurrency limit.
     #[prost(uint32, tag = "9")]
     pub limit: u32,
+    /// The name of a fan-in, or the key of a rejected step's record.
+    #[prost(string, tag = "10")]
+    pub name: ::prost::alloc::string::String,
+    /// The number of the fan-in's children. `count` of them are done.
+    #[prost(uint32, tag = "11")]
+    pub of: u32,
+    /// The first ten children that are not done.
+    #[prost(uint32, repeated, tag = "12")]
+    pub missing: ::prost::alloc::vec::Vec<u32>,
+    /// Why the step was rejected.
+    #[prost(string, tag = "13")]
+    pub reason: ::prost::alloc::string::String,
 }
 /// Subscription settings. In every field, zero selects the default.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1919,6 +1931,11 @@ pub enum ObstacleKind {
     RateLimit = 17,
     /// As many messages are leased as the concurrency limit allows.
     ConcurrencyLimit = 18,
+    /// A fan-in for this queue waits for children, until `until_ms` if it has a
+    /// timeout.
+    FanIn = 19,
+    /// Relayed steps of fan-ins or events did not fit their records.
+    StepRejected = 20,
 }
 impl ObstacleKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1946,6 +1963,8 @@ impl ObstacleKind {
             Self::Leased => "OBSTACLE_KIND_LEASED",
             Self::RateLimit => "OBSTACLE_KIND_RATE_LIMIT",
             Self::ConcurrencyLimit => "OBSTACLE_KIND_CONCURRENCY_LIMIT",
+            Self::FanIn => "OBSTACLE_KIND_FAN_IN",
+            Self::StepRejected => "OBSTACLE_KIND_STEP_REJECTED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1970,6 +1989,8 @@ impl ObstacleKind {
             "OBSTACLE_KIND_LEASED" => Some(Self::Leased),
             "OBSTACLE_KIND_RATE_LIMIT" => Some(Self::RateLimit),
             "OBSTACLE_KIND_CONCURRENCY_LIMIT" => Some(Self::ConcurrencyLimit),
+            "OBSTACLE_KIND_FAN_IN" => Some(Self::FanIn),
+            "OBSTACLE_KIND_STEP_REJECTED" => Some(Self::StepRejected),
             _ => None,
         }
     }
@@ -4845,10 +4866,43 @@ pub struct TransactRequest {
     /// Applies to batches for the queue "$exchanges"; see the Topology service.
     #[prost(enumeration = "Tolerance", tag = "12")]
     pub tolerance: i32,
+    /// Steps of fan-ins and events, applied last; at most 256. Since format version
+    /// 7. Older servers ignore this field, so also add the requirement `joins`.
+    #[prost(message, repeated, tag = "13")]
+    pub joins: ::prost::alloc::vec::Vec<Join>,
+}
+/// One step of a fan-in or an event. Each name has one record, a KV key in
+/// partition 0. A transaction in another partition relays the step there.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Join {
+    #[prost(enumeration = "JoinKind", tag = "1")]
+    pub kind: i32,
+    /// The record's key: "fan-in/NAME" or "event/NAME".
+    #[prost(string, tag = "2")]
+    pub key: ::prost::alloc::string::String,
+    /// For a child: which one, counted from 0.
+    #[prost(uint32, tag = "3")]
+    pub index: u32,
+    /// For a fan-in: the number of its children, at most 100,000.
+    #[prost(uint32, tag = "4")]
+    pub of: u32,
+    /// For a wait, or a fan-in's timeout.
+    #[prost(uint64, tag = "5")]
+    pub timeout_ms: u64,
+    /// The queue of `message`. Empty for a signal.
+    #[prost(string, tag = "6")]
+    pub queue: ::prost::alloc::string::String,
+    /// An encoded OutgoingMessage; at most 48 KiB for a wait or a timeout. That of
+    /// a wait has `key` as its id, and no delay.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub message: ::prost::bytes::Bytes,
+    /// For a signal: at most 4 KiB of JSON.
+    #[prost(string, tag = "8")]
+    pub event: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Require {
-    #[prost(oneof = "require::Condition", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "require::Condition", tags = "1, 2, 3, 4, 5")]
     pub condition: ::core::option::Option<require::Condition>,
 }
 /// Nested message and enum types in `Require`.
@@ -4868,6 +4922,9 @@ pub mod require {
         /// Requires these leases to be still valid.
         #[prost(message, tag = "4")]
         Held(super::RequireHeld),
+        /// Requires a server that knows TransactRequest.joins. Must come last.
+        #[prost(bool, tag = "5")]
+        Joins(bool),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5007,6 +5064,10 @@ pub struct TransactResponse {
     /// The same for messages that a queue rejected.
     #[prost(uint32, repeated, tag = "5")]
     pub rejected: ::prost::alloc::vec::Vec<u32>,
+    /// The result of each element of `joins`. Their records and messages also
+    /// follow the others in `versions` and `published`.
+    #[prost(enumeration = "JoinOutcome", repeated, tag = "6")]
+    pub outcomes: ::prost::alloc::vec::Vec<i32>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Placed {
@@ -5094,6 +5155,89 @@ pub struct AwaitKvResponse {
     /// Raft log index of the state that this response reflects.
     #[prost(uint64, tag = "2")]
     pub applied_index: u64,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum JoinKind {
+    Unspecified = 0,
+    /// Marks a child of a fan-in as done. The last one publishes its message.
+    Child = 1,
+    /// Ends a fan-in that is incomplete after the timeout, and publishes this
+    /// message then, with the header "quorate-timeout".
+    Timeout = 2,
+    /// Publishes the message at the event's signal, with the header
+    /// "quorate-event", or else after the timeout.
+    Wait = 3,
+    Signal = 4,
+}
+impl JoinKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "JOIN_KIND_UNSPECIFIED",
+            Self::Child => "JOIN_KIND_CHILD",
+            Self::Timeout => "JOIN_KIND_TIMEOUT",
+            Self::Wait => "JOIN_KIND_WAIT",
+            Self::Signal => "JOIN_KIND_SIGNAL",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "JOIN_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "JOIN_KIND_CHILD" => Some(Self::Child),
+            "JOIN_KIND_TIMEOUT" => Some(Self::Timeout),
+            "JOIN_KIND_WAIT" => Some(Self::Wait),
+            "JOIN_KIND_SIGNAL" => Some(Self::Signal),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum JoinOutcome {
+    Unspecified = 0,
+    /// The step completed the fan-in, or brought an event and its waiter together.
+    Delivered = 1,
+    /// It is recorded, and waits for other steps.
+    Kept = 2,
+    /// The fan-in or waiter had timed out, or the waiter was cancelled.
+    Late = 3,
+    /// It repeats an earlier step, and has no effect.
+    Duplicate = 4,
+    /// Another partition has the record, and applies the step exactly once.
+    Relayed = 5,
+}
+impl JoinOutcome {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "JOIN_OUTCOME_UNSPECIFIED",
+            Self::Delivered => "JOIN_OUTCOME_DELIVERED",
+            Self::Kept => "JOIN_OUTCOME_KEPT",
+            Self::Late => "JOIN_OUTCOME_LATE",
+            Self::Duplicate => "JOIN_OUTCOME_DUPLICATE",
+            Self::Relayed => "JOIN_OUTCOME_RELAYED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "JOIN_OUTCOME_UNSPECIFIED" => Some(Self::Unspecified),
+            "JOIN_OUTCOME_DELIVERED" => Some(Self::Delivered),
+            "JOIN_OUTCOME_KEPT" => Some(Self::Kept),
+            "JOIN_OUTCOME_LATE" => Some(Self::Late),
+            "JOIN_OUTCOME_DUPLICATE" => Some(Self::Duplicate),
+            "JOIN_OUTCOME_RELAYED" => Some(Self::Relayed),
+            _ => None,
+        }
+    }
 }
 /// Which messages to exchanges are skipped and reported, instead of rejecting
 /// the transaction.

@@ -236,3 +236,65 @@ fn cluster_of_format_version_5_gains_shards_while_its_clients_keep_working() {
         old_client(&format!("receive backlog --count 5000 --body {root}")).timeout(s(120)).run().ok();
     assert_eq!(received.stdout, std::fs::read_to_string(lines).expect("the file"));
 }
+
+#[test]
+#[ignore = "full tier: builds a release"]
+fn relays_fan_ins_and_events_of_format_version_6_finish_after_an_upgrade_under_load() {
+    use quorate_client::{Reason, StepOutcome};
+
+    use crate::harness::{Curl, runtime};
+    use crate::shards::{joins, run};
+
+    let old = released("63de46c");
+    let mut cluster = Cluster::prepare(3, &[]);
+    (0..3).for_each(|node| cluster.node(node).set_program(&[&old]));
+    cluster.start_all();
+    let runtime = runtime();
+    let client = runtime.block_on(async { cluster.client(s(120)) });
+    runtime.block_on(async {
+        joins::create_queue(&client).await;
+        for partition in 0..3 {
+            joins::begin_as_before_version_7(&client, partition).await;
+        }
+        // Until version 7 is active, a new client finds the old records, and starts none outside partition 0.
+        let (_, outcomes) =
+            client.transaction().signal("paid-1", &1).commit_with_outcomes().await.expect("a commit");
+        assert_eq!(outcomes, [StepOutcome::Delivered]);
+        let child = client.partition(2).transaction().fan_in("new", (0, 2), &client.queue::<u32>("then"), 0);
+        let refused = child.ack_lease("then", "", 1, 1).commit().await.expect_err("a new name");
+        assert_eq!(refused.reason(), Some(&Reason::CrossPartition));
+    });
+    // Partition 2 lacks this queue, so its messages wait both there and in partition 0.
+    run(&cluster, "queue create mail --partitions 2 --max-length 1").ok();
+    run(&cluster, "publish mail full --partition 1").ok();
+    let http = Curl::new(&cluster.nodes()[0].http_addr);
+    for (from, to, body) in [(2, 1, "passed"), (2, 0, "taken"), (0, 1, "direct")] {
+        let publish = serde_json::json!({ "publish": [{ "queue": "mail", "message": { "body": body, "partition": to } }] });
+        assert_eq!(
+            http.call(&format!("POST /v1/transact?partition={from}"), publish.to_string()).status,
+            202
+        );
+    }
+    assert_eq!(run(&cluster, "receive mail --partition 0 --count 1 --body").ok().stdout, "taken\n");
+
+    let load = Load::start(&cluster, &cluster.endpoints());
+    for node in 0..3 {
+        cluster.kill(node);
+        cluster.node(node).set_program(&[QUORATE]);
+        load.gap(|| cluster.restart(node));
+    }
+    until_state(&cluster, "ready");
+    load.gap(|| drop(run(&cluster, "cluster upgrade finalize").ok()));
+    until_state(&cluster, "done");
+
+    runtime.block_on(async {
+        for partition in 0..3 {
+            joins::finish(&client.partition((partition + 1) % 3), partition).await;
+        }
+        assert_eq!(joins::continued(&client, 6).await, [0, 1, 2, 10, 11, 12]);
+    });
+    let received = run(&cluster, "receive mail --count 3 --body").ok().stdout;
+    assert_eq!(received, "full\npassed\ndirect\n");
+    assert_eq!([cluster.stat("mail", "length"), cluster.stat("then", "length")], [0, 0]);
+    load.judge(&cluster);
+}

@@ -86,3 +86,24 @@ async def test_schedules_with_asyncio(settings, queue):
         assert await client.schedules.list() == [put]
         await client.schedules.delete("s")
         assert await client.schedules.list() == []
+
+
+def test_a_commit_reports_what_its_steps_did(client, queue):
+    steps = client.transaction().wait_for_event("paid", 3600, queue, 1).wait_for_event("never", 0.01, queue, 2)
+    assert steps.commit().outcomes == ("kept", "kept")
+    with queue.consumer() as consumer:
+        assert consumer.receive(PATIENCE).timed_out
+    steps = client.transaction().signal("paid").signal("paid").signal("never").signal("early")
+    assert steps.commit().outcomes == ("delivered", "duplicate", "late", "kept")
+
+
+def test_only_the_message_of_a_timeout_has_timed_out(client, queue):
+    queue.publish("plain")
+    steps = client.transaction().fan_in("album", 0, 3, queue, "done")
+    steps.fan_in_timeout("album", 3, 0.01, queue, "incomplete").commit()
+    with queue.consumer() as consumer:
+        plain, expired = (consumer.receive(PATIENCE) for _ in range(2))
+    assert (plain.timed_out, plain.event) == (False, None)
+    assert (expired.value, expired.timed_out) == ("incomplete", True)
+    assert expired.headers["quorate-timeout"] == b"1 of 3 done; missing: 1, 2"
+    assert client.transaction().fan_in("album", 1, 3, queue, "done").commit().outcomes == ("late",)

@@ -261,6 +261,29 @@ pub enum Obstacle {
         /// Messages that are known to wait for it.
         messages: u64,
     },
+    /// A fan-in for this queue waits for children.
+    FanIn {
+        /// Its name.
+        name: String,
+        /// The number of children that are done.
+        done: u32,
+        /// The number of all its children.
+        of: u32,
+        /// The first ten that are not done.
+        missing: Vec<u32>,
+        /// When it times out, in Unix milliseconds; 0: never.
+        until_ms: u64,
+    },
+    /// Steps of fan-ins or events were committed while partition 0 could not check them, and did not fit
+    /// their records.
+    StepRejected {
+        /// The key of the last one's record.
+        name: String,
+        /// Why that one did not fit.
+        reason: String,
+        /// How many of the last 16 rejections concern this queue.
+        steps: u64,
+    },
 }
 
 impl SubscriptionInfo {
@@ -349,6 +372,11 @@ impl Obstacle {
             Kind::Leased => Self::Leased { messages: count, consumer, position, until_ms },
             Kind::RateLimit => Self::RateLimit { header, tenant: key, until_ms, messages: count },
             Kind::ConcurrencyLimit => Self::ConcurrencyLimit { header, tenant: key, limit, messages: count },
+            Kind::FanIn => {
+                let done = u32::try_from(count).unwrap_or(u32::MAX);
+                Self::FanIn { name: wire.name, done, of: wire.of, missing: wire.missing, until_ms }
+            }
+            Kind::StepRejected => Self::StepRejected { name: wire.name, reason: wire.reason, steps: count },
             Kind::Unspecified => Self::Unknown,
         }
     }

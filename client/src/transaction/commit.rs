@@ -2,6 +2,7 @@
 
 use quorate_proto::v1;
 use quorate_proto::v1::require::Condition;
+use quorate_terms::joins::STEP_FIELD;
 use tracing::Instrument as _;
 
 use crate::consumer::PendingAck;
@@ -17,15 +18,20 @@ pub(crate) const NEVER_FITS: (&str, &str) = ("fits", "never");
 impl Transaction {
     /// After a refusal it can run again.
     pub(crate) async fn run(&mut self) -> Result<(Committed, Skipped), Error> {
+        Ok(results(self.respond().await?))
+    }
+
+    /// Like [`Self::run`], with the response as it came.
+    pub(crate) async fn respond(&mut self) -> Result<v1::TransactResponse, Error> {
         self.forgotten = None;
         if let Some(error) = &self.spoilt {
             return Err(error.clone());
         }
         self.place()?;
         let done = loop {
-            let result = match self.coordinated.is_empty() {
+            let result = match self.parts.joins.is_empty() {
                 true => self.send(&self.parts).await,
-                false => Box::pin(self.coordinate()).await,
+                false => Box::pin(self.send_joins()).await,
             };
             match result {
                 Err(error) if self.follow_raise(&error) => {}
@@ -33,17 +39,28 @@ impl Transaction {
             }
         };
         self.acks.iter().for_each(PendingAck::committed);
-        let published = done.published.into_iter().map(|placed| {
-            let receipts = placed.positions.iter().flat_map(receipts).collect();
-            Placed { queue: placed.queue, receipts }
-        });
-        let skipped = Skipped { unroutable: done.unroutable, rejected: done.rejected };
-        Ok((Committed { published: published.collect(), versions: done.versions }, skipped))
+        Ok(done)
+    }
+
+    async fn send_joins(&mut self) -> Result<v1::TransactResponse, Error> {
+        let mut parts = self.parts.clone();
+        // An older server would ignore the joins, but it refuses this.
+        parts.require.push(v1::Require { condition: Some(Condition::Joins(true)) });
+        match self.send(&parts).await {
+            Err(Error::Refused(refusal)) if refusal.reason == Reason::Invalid => {
+                match refusal.details.get("field") {
+                    Some("require" | "version") => self.commit_legacy_joins().await,
+                    Some(STEP_FIELD) => Err(Error::Config(refusal.message)),
+                    _ => Err(Error::Refused(refusal)),
+                }
+            }
+            done => done,
+        }
     }
 
     pub(crate) async fn send(&self, parts: &v1::TransactRequest) -> Result<v1::TransactResponse, Error> {
-        let v1::TransactRequest { settle, cancel, take_parked, publish, put, .. } = parts;
-        let only_removes = publish.is_empty() && put.is_empty();
+        let v1::TransactRequest { settle, cancel, take_parked, publish, put, joins, .. } = parts;
+        let only_removes = publish.is_empty() && put.is_empty() && joins.is_empty();
         let only_settles = only_removes && cancel.is_empty() && take_parked.is_empty();
         // A session needs the permission to publish. A lease or a message ends only once, so these are safe
         // without one.
@@ -62,6 +79,15 @@ impl Transaction {
         let done = transacting.instrument(tracing::debug_span!("transact")).await;
         done.map_err(|error| named(error, &parts.require))
     }
+}
+
+pub(crate) fn results(done: v1::TransactResponse) -> (Committed, Skipped) {
+    let published = done.published.into_iter().map(|placed| {
+        let receipts = placed.positions.iter().flat_map(receipts).collect();
+        Placed { queue: placed.queue, receipts }
+    });
+    let skipped = Skipped { unroutable: done.unroutable, rejected: done.rejected };
+    (Committed { published: published.collect(), versions: done.versions }, skipped)
 }
 
 /// A server says which requirement does not hold by its number; people want to know of which key.

@@ -1,7 +1,7 @@
 //! Atomic transactions that acknowledge leases, publish messages and write KV keys.
 
 mod commit;
-pub(crate) mod coordination;
+mod legacy_joins;
 mod placement;
 
 use std::fmt;
@@ -24,9 +24,7 @@ use crate::kv::KvEntry;
 use crate::message::{Encoder, Message, Meta};
 use crate::producer::Receipt;
 use crate::queues::Which;
-pub(crate) use commit::{LENGTH_BELOW, NEVER_FITS};
-use coordination::Coordinated;
-pub use coordination::EVENT;
+pub(crate) use commit::{LENGTH_BELOW, NEVER_FITS, results};
 use placement::Leases;
 
 /// Builder for a set of operations that [`Transaction::commit`] applies atomically.
@@ -67,18 +65,14 @@ pub struct Transaction {
     pub(crate) leases: Leases,
     /// The first value that could not be encoded.
     pub(crate) spoilt: Option<Error>,
-    /// Steps that depend on what the commit reads.
-    pub(crate) coordinated: Vec<Coordinated>,
     /// Tells a job that its transaction was dropped with steps.
     pub(crate) forgotten: Option<Arc<AtomicBool>>,
 }
 
 impl Drop for Transaction {
     fn drop(&mut self) {
-        let v1::TransactRequest { settle, cancel, take_parked, publish, put, .. } = &self.parts;
-        let steps = settle.len() + cancel.len() + take_parked.len() + publish.len() + put.len();
         if let Some(forgotten) = &self.forgotten
-            && (steps + self.coordinated.len() > 0 || self.spoilt.is_some())
+            && (self.changes() > 0 || self.spoilt.is_some())
         {
             forgotten.store(true, Ordering::Relaxed);
         }
@@ -163,13 +157,19 @@ impl Transaction {
         let namespace = core.calls.namespace();
         let parts = v1::TransactRequest { namespace, ..v1::TransactRequest::default() };
         let (acks, leases) = (Vec::new(), Leases::default());
-        Self { core, parts, acks, leases, spoilt: None, coordinated: Vec::new(), forgotten: None }
+        Self { core, parts, acks, leases, spoilt: None, forgotten: None }
     }
 
     /// Drops the transaction on purpose. A handler that just drops a [`Job::transaction`](crate::Job) with
     /// steps fails its message, because it probably forgot to return it.
     pub fn abandon(mut self) {
         self.forgotten = None;
+    }
+
+    /// The number of its parts that change something.
+    fn changes(&self) -> usize {
+        let v1::TransactRequest { settle, cancel, take_parked, publish, put, joins, .. } = &self.parts;
+        settle.len() + cancel.len() + take_parked.len() + publish.len() + put.len() + joins.len()
     }
 
     /// Keeps the first encoding error for the commit.

@@ -1,12 +1,10 @@
 //! Finds the partition in which a transaction runs, and refuses one that would need two.
 
-use bytes::Bytes;
 use quorate_proto::v1;
 use quorate_proto::v1::require::Condition;
 use quorate_terms::partitions::REPLY_PREFIX;
 
 use super::Transaction;
-use super::coordination::Coordinated;
 use crate::consumer::Delivery;
 use crate::error::Error;
 use crate::partitioned::cross;
@@ -18,8 +16,8 @@ pub(crate) struct Leases {
     partition: Option<u32>,
     /// A second partition, which is an error.
     other: Option<u32>,
-    /// The message keys of those that are from partitioned queues.
-    keys: Vec<Bytes>,
+    /// Whether one is from a partitioned queue.
+    is_partitioned: bool,
 }
 
 impl Leases {
@@ -29,7 +27,7 @@ impl Leases {
             self.other = Some(partition);
         }
         self.count += 1;
-        self.keys.extend(delivery.partition().map(|_| delivery.meta.key.clone()));
+        self.is_partitioned |= delivery.partition().is_some();
     }
 
     /// Whether a delivery is in the same partition as the others.
@@ -52,21 +50,7 @@ impl Transaction {
             let why = format!("the lease is in partition {partition}, but the client is bound to {bound}");
             return Err(cross(why, "use the client that is local to the message, such as job.local()"));
         }
-        if self.leases.keys.is_empty() {
-            return Ok(());
-        }
-        // A record that messages of several keys share would be split among their partitions.
-        let is_shared = |Coordinated(record, _): &&Coordinated| {
-            let name = record.split_once('/').map_or("", |(_, name)| name).as_bytes();
-            !self.leases.keys.iter().any(|key| !key.is_empty() && name.windows(key.len()).any(|it| it == key))
-        };
-        if let Some(Coordinated(record, _)) = self.coordinated.iter().find(is_shared) {
-            return Err(cross(
-                format!("{record:?} does not contain the message's key, so it may span partitions"),
-                "give all its messages one key and put that key in its name, or use an unpartitioned queue",
-            ));
-        }
-        if bound.is_some() {
+        if !self.leases.is_partitioned || bound.is_some() {
             return Ok(());
         }
         if self.uses_keys() || self.names_other_messages() {
@@ -92,15 +76,15 @@ impl Transaction {
         }
         let queue = refusal.details.get("queue").unwrap_or_default();
         self.acks.iter().for_each(|ack| ack.raised(queue, partitions));
-        // A timer to cancel may be in any partition.
-        let repeats = self.coordinated.is_empty() || self.parts.settle.iter().any(|it| it.queue == queue);
+        // Before format version 7, a signal cancels a timer, which may be in any partition.
+        let repeats = self.parts.joins.is_empty() || self.parts.settle.iter().any(|it| it.queue == queue);
         if repeats {
             self.bind(0);
         }
         repeats
     }
 
-    fn bind(&mut self, partition: u32) {
+    pub(super) fn bind(&mut self, partition: u32) {
         self.core = self.core.partition(partition);
         self.parts.namespace = self.core.calls.namespace();
     }
@@ -112,7 +96,7 @@ impl Transaction {
             _ => None,
         });
         let mut keys = self.parts.put.iter().map(|put| &put.key).chain(required);
-        !self.coordinated.is_empty() || keys.any(|key| !key.starts_with(REPLY_PREFIX))
+        keys.any(|key| !key.starts_with(REPLY_PREFIX))
     }
 
     /// Whether it depends on stored messages other than its deliveries.

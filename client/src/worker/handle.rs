@@ -127,7 +127,7 @@ impl<T> Handling<T> {
 
     /// A fan-in may take many rounds, so the lease is renewed meanwhile.
     async fn try_commit(&self, transaction: &mut Transaction) -> Result<(), Error> {
-        let takes_rounds = !transaction.coordinated.is_empty();
+        let takes_rounds = !transaction.parts.joins.is_empty();
         let renew = async {
             let _ = self.message.delivery.while_held(pending::<()>()).await; // the commit reports a loss
             pending().await

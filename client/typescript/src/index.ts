@@ -58,6 +58,7 @@ export type {
   CancelOptions,
   CodecOptions,
   Committed,
+  StepOutcome,
   LengthOptions,
   PutOptions,
   RouteOptions,

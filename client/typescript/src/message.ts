@@ -76,6 +76,7 @@ export type Incoming = [
 export type Source = readonly [queue: string, subscription: string];
 
 const EVENT = 'quorate-event';
+const TIMEOUT = 'quorate-timeout';
 
 /** A received message: what a `Delivery` and a `Job` have in common. */
 export abstract class Message<T = unknown> {
@@ -175,9 +176,10 @@ export abstract class Message<T = unknown> {
     return event === undefined ? undefined : decode(json(), Buffer.from(event), 'the event');
   }
 
-  /** For a message from `Transaction.waitForEvent`: whether the timeout came first. */
+  /** Whether the timeout of `Transaction.waitForEvent` or `Transaction.fanInTimeout` published this message. */
   get timedOut(): boolean {
-    return !this.#fields[9].some(([name]) => name === EVENT);
+    const has = (header: string) => this.#fields[9].some(([name]) => name === header);
+    return has(TIMEOUT) || (this.id?.startsWith('event/') === true && !has(EVENT));
   }
 
   #blob(blob: string | Span): string | Uint8Array {

@@ -39,16 +39,26 @@ export interface TakeParkedOptions {
   subscription?: string;
 }
 
+/**
+ * What a step of a fan-in or an event did. `delivered`: the message is published. `kept`: it waits for other
+ * steps. `late`: the timeout came first. `duplicate`: it repeats an earlier step. `relayed`: another
+ * partition applies it.
+ */
+export type StepOutcome = 'delivered' | 'kept' | 'late' | 'duplicate' | 'relayed' | 'unknown';
+
 export interface Committed {
   /** A receipt for each message, and for each queue that a routed message reached. */
   readonly published: (Receipt & { readonly queue: string })[];
   /** The new version of each key that was written or deleted, in order. */
   readonly versions: bigint[];
+  /** The outcome of each step of a fan-in or an event, in order. Absent if there is no such step. */
+  readonly outcomes?: StepOutcome[];
 }
 
 interface CommitReply {
   published: { queue: string; position: string; duplicate: boolean }[];
   versions: string[];
+  outcomes: StepOutcome[];
 }
 
 const putOptions = check.shape<PutOptions<unknown>>({ ttl: check.millis, codec: checkCodec });
@@ -119,6 +129,24 @@ export class Transaction {
   }
 
   /**
+   * Publishes a message of up to 45 KiB if the fan-in `name` lacks one of its `of` children after `timeout`
+   * milliseconds. Later children are late. Only a fan-in's first timeout counts.
+   */
+  fanInTimeout<T, V extends T>(
+    name: string,
+    of: number,
+    timeout: number,
+    queue: Queue<T>,
+    value: V,
+    options?: MessageOptions,
+  ): this {
+    check.nonEmpty(name, 'name');
+    check.integer(1, CHILDREN_MAX)(of, 'the number of children');
+    const step = { name, of, timeout_ms: check.millis(timeout, 'timeout') };
+    return this.#add({ fan_in_timeout: { ...step, ...this.#outgoing(queue, value, options) } });
+  }
+
+  /**
    * Publishes a message of up to 45 KiB once: when the event `name` is signalled, or else after `timeout`
    * milliseconds. A signal of the last seven days counts. A name has one waiter, in the key `event/NAME`.
    * That is also the message's id.
@@ -134,7 +162,7 @@ export class Transaction {
     return this.#add({ wait_for_event: { ...wait, ...this.#outgoing(queue, value, options) } });
   }
 
-  /** Signals the event `name` with up to 4 KiB of JSON. Only the first signal counts. */
+  /** Signals the event `name` with up to 4 KiB of JSON. Only the first signal counts; see `Committed.outcomes`. */
   signal(name: string, value: unknown): this {
     check.nonEmpty(name, 'name');
     return this.#add({ signal: { name, json: encodeJson(value, 'the event', EVENT_BYTES_MAX) } });
@@ -233,7 +261,8 @@ export class Transaction {
       this.#state = 'committed';
       for (const message of this.#acked) message.acknowledged?.();
       const published = value.published.map((it) => printable({ ...it, position: BigInt(it.position) }));
-      return printable({ published, versions: value.versions.map(BigInt) });
+      const outcomes = value.outcomes.length > 0 ? { outcomes: value.outcomes } : {};
+      return printable({ published, versions: value.versions.map(BigInt), ...outcomes });
     } catch (error) {
       if (error instanceof QuorateError && error.retryable && !signal?.aborted) this.#state = 'open';
       throw error;

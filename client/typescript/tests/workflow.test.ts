@@ -79,3 +79,19 @@ test('schedules publish, and are listed and deleted', async (t) => {
   await assert.rejects(schedules.put(name, 'often', lines, ''), InvalidError);
   await assert.rejects(schedules.put(name, '* * * * *', lines, '', { id: 'a' } as never), ConfigError);
 });
+
+test('a commit reports its outcomes, and an incomplete fan-in times out', async (t) => {
+  const { client, queue } = await setUp<string>(t);
+  const name = queue.name;
+  await queue.publish('plain');
+  const steps = client.transaction().fanIn(name, 0, 2, queue, 'done');
+  const { outcomes } = await steps.fanInTimeout(name, 2, 10, queue, 'incomplete').commit();
+  assert.deepEqual(outcomes, ['kept', 'kept']);
+  const consumer = await queue.consumer();
+  for (const value of ['plain', 'incomplete']) {
+    const delivery = await consumer.receive();
+    assert.deepEqual([delivery.value, delivery.timedOut], [value, value === 'incomplete']);
+  }
+  const late = await client.transaction().fanIn(name, 1, 2, queue, 'done').commit();
+  assert.deepEqual(late.outcomes, ['late']);
+});

@@ -153,8 +153,27 @@ fn text(obstacle: &Obstacle, part: &Part, Watched { queue, sub, .. }: &Watched) 
             who(consumer),
             rfc3339(*until_ms)
         ),
+        Obstacle::FanIn { name, done, of, missing, until_ms } => {
+            of_fan_in(name, *done, *of, missing, *until_ms)
+        }
+        Obstacle::StepRejected { reason, steps, .. } => format!(
+            "{} of fan-ins or events from other partitions had no effect; the last: {}",
+            many(*steps, "step"),
+            printable(reason.as_bytes(), 512)
+        ),
         other => of_limit(other),
     }
+}
+
+fn of_fan_in(name: &str, done: u32, of: u32, missing: &[u32], until_ms: u64) -> String {
+    let listed: Vec<String> = missing.iter().map(u32::to_string).collect();
+    let more = if listed.len() < of.saturating_sub(done) as usize { ", ..." } else { "" };
+    let end = match until_ms {
+        0 => "it has no timeout".into(),
+        _ => format!("it times out at {}", rfc3339(until_ms)),
+    };
+    let name = printable(name.as_bytes(), 200);
+    format!("fan-in {name}: {done} of {of} done; missing: {}{more}; {end}", listed.join(", "))
 }
 
 fn of_limit(obstacle: &Obstacle) -> String {
@@ -206,6 +225,8 @@ fn kind_and_count(obstacle: &Obstacle) -> (&'static str, u64) {
         Obstacle::Leased { messages, .. } => ("leased", *messages),
         Obstacle::RateLimit { messages, .. } => ("rate_limit", *messages),
         Obstacle::ConcurrencyLimit { messages, .. } => ("concurrency_limit", *messages),
+        Obstacle::FanIn { done, .. } => ("fan_in", (*done).into()),
+        Obstacle::StepRejected { steps, .. } => ("step_rejected", *steps),
         _ => ("unspecified", 0),
     }
 }
@@ -243,6 +264,18 @@ fn to_json(obstacle: &Obstacle) -> Value {
     | Obstacle::Leased { until_ms, .. } = obstacle
     {
         put("until", rfc3339(*until_ms).into());
+    }
+    if let Obstacle::FanIn { name, of, missing, until_ms, .. } = obstacle {
+        put("name", name.as_str().into());
+        put("of", (*of).into());
+        put("missing", missing.as_slice().into());
+        if *until_ms != 0 {
+            put("until", rfc3339(*until_ms).into());
+        }
+    }
+    if let Obstacle::StepRejected { name, reason, .. } = obstacle {
+        put("name", name.as_str().into());
+        put("reason", reason.as_str().into());
     }
     if let Obstacle::ConcurrencyLimit { limit, .. } = obstacle {
         put("limit", (*limit).into());

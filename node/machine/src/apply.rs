@@ -134,7 +134,10 @@ fn validate(op: &Op, version: u32) -> Result<(), Refusal> {
     if version < versions::EXCHANGES {
         op.check_before_exchanges()?;
     }
-    if version < versions::OUTBOXES { op.check_before_outboxes() } else { Ok(()) }
+    if version < versions::OUTBOXES {
+        op.check_before_outboxes()?;
+    }
+    if version < versions::JOINS { op.check_before_joins() } else { Ok(()) }
 }
 
 fn carry_out<S: Store>(tx: &mut Tx<'_, S>, op: Op) -> Result<Outcome, StoreError> {

@@ -28,6 +28,7 @@ pub mod effect;
 mod error;
 mod exchanges;
 mod ids;
+mod joins;
 mod lane_store;
 pub mod legacy;
 pub mod limits;
@@ -72,7 +73,7 @@ pub use versions::{ApplyError, Unreadable, Versions};
 
 /// The newest version of commands and rows that this crate reads and writes; [`Versions::OWN`] has all of
 /// them.
-pub const FORMAT_VERSION: u32 = 6;
+pub const FORMAT_VERSION: u32 = 7;
 
 /// Whether internal checks are on that cost too much in production.
 const CHECKS: bool = cfg!(any(debug_assertions, feature = "checks"));

@@ -143,3 +143,12 @@ pub const APPENDER_BATCHES: usize = 5;
 pub const APPENDER_TTL_MS: u64 = 24 * 60 * 60 * 1000;
 /// The encoded settings of a log queue.
 pub const LOG_SETTINGS_BYTES_MAX: usize = 4096;
+
+/// Messages without a key avoid a partition whose outbox has made no progress for this long.
+pub const STALLED_OUTBOX_MS: u64 = 1000;
+/// Parcels that one question about their onward journey names.
+pub const ONWARD_QUESTION_MAX: usize = 4096;
+/// The timer of a waiter for another partition is due this long after its timeout, which replaces it first.
+pub const JOIN_TIMER_MARGIN_MS: u64 = 5000;
+/// How long a timeout is postponed while a subscription has not scanned its timer.
+pub const JOIN_RETRY_MS: u64 = 20;

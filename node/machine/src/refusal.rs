@@ -86,6 +86,12 @@ pub enum Refusal {
         /// How many keys.
         keys: u64,
     },
+    /// A namespace is not deleted while confirmed messages wait for the named queue.
+    #[error(
+        "the namespace has messages in transit for the queue {0:?}, which does not exist. Create that queue \
+         to receive them, and then consume them or delete it"
+    )]
+    AwaitsQueue(String),
     /// A quota of the namespace is reached.
     #[error("namespace quota exceeded: {what}, at most {limit}")]
     QuotaReached {
@@ -108,6 +114,12 @@ pub enum Refusal {
         /// `consumers`, `an exclusive consumer`, `messages`, `bindings` or `exchanges`.
         what: &'static str,
     },
+    /// The named queue would miss the message, because its binding or route is stopped.
+    #[error(
+        "queue {0:?} should get the message, but its binding or route is stopped because its owner lacks \
+         permission; restore the permission, or remove the binding or route"
+    )]
+    Stopped(String),
     /// No such subscription.
     #[error("subscription {0:?} does not exist")]
     UnknownSubscription(String),

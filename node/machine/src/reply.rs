@@ -67,7 +67,7 @@ pub enum Reply {
         next: u64,
         /// Why it takes no more now, unless only the entry was full.
         blocked: Option<Box<Refusal>>,
-        /// What it has passed on to other partitions.
+        /// Before version 7: what it has passed on to other partitions.
         onward: Option<Span>,
     },
     /// To [`crate::command::Transact`].
@@ -161,7 +161,7 @@ pub struct Transacted {
     /// batch got into, by their names.
     #[prost(message, repeated, tag = "1")]
     pub published: Vec<Placed>,
-    /// The version of each key that it wrote.
+    /// The version of each key that it wrote, and then that of each join's record.
     #[prost(uint64, repeated, tag = "2")]
     pub versions: Vec<u64>,
     /// It was carried out by an earlier attempt: nothing happened now.
@@ -180,6 +180,9 @@ pub struct Transacted {
     /// Its messages for other partitions: see [`crate::read::in_transit`].
     #[prost(message, optional, tag = "7")]
     pub transit: Option<Span>,
+    /// The result of each of its joins.
+    #[prost(enumeration = "crate::command::JoinOutcome", repeated, tag = "8")]
+    pub outcomes: Vec<i32>,
 }
 
 /// The numbers that a shard gave to messages for other partitions.
@@ -213,7 +216,7 @@ pub struct Placed {
     /// Their positions, in order.
     #[prost(message, repeated, tag = "2")]
     pub positions: Vec<PositionRun>,
-    /// Which of the transaction's batches it was, counted from 0.
+    /// Which of the transaction's batches it was, counted from 0. Its joins count after them.
     #[prost(uint32, tag = "3")]
     pub nth: u32,
 }

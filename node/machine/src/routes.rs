@@ -84,23 +84,43 @@ pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(), St
     tx.rows.delete(&key::routes(id))
 }
 
-/// The queues that a message of this subject gets into, by their names.
+/// The queues whose routes match a subject.
+#[derive(Default)]
+pub(crate) struct Matched {
+    /// By their names.
+    pub(crate) queues: BTreeMap<String, QueueId>,
+    /// The first by name whose route is stopped, because its owner lacks permission.
+    stopped: Option<String>,
+}
+
+impl Matched {
+    /// With `refuses`, a stopped route is an error instead of being skipped.
+    pub(crate) fn unless_stopped(self, refuses: bool) -> Result<BTreeMap<String, QueueId>, Refusal> {
+        match self.stopped {
+            Some(queue) if refuses => Err(Refusal::Stopped(queue)),
+            _ => Ok(self.queues),
+        }
+    }
+}
+
 pub(crate) fn find(
     rows: &impl Read,
     namespace: u32,
     subject: &str,
     owners: &mut Owners,
-) -> Result<BTreeMap<String, QueueId>, StoreError> {
-    let mut found = BTreeMap::new();
+) -> Result<Matched, StoreError> {
+    let mut found = Matched::default();
     for token in [first_token(subject), "*", ">"] {
         let all = key::routes_of_token(namespace, hash(token));
         let mut from = all.clone();
         while let Some((key, value)) = rows.first(&from, &all.end())? {
             let Routed { name, patterns, owner } = row::decode(&key, value)?;
-            if patterns.iter().any(|route| pattern::matches(route, subject))
-                && owners.may(rows, owner.as_ref(), Permission::Consume, Subject::Subject(subject))?
-            {
-                found.insert(name, QueueId { namespace, queue: key::last_u64(&key)? });
+            if patterns.iter().any(|route| pattern::matches(route, subject)) {
+                if owners.may(rows, owner.as_ref(), Permission::Consume, Subject::Subject(subject))? {
+                    found.queues.insert(name, QueueId { namespace, queue: key::last_u64(&key)? });
+                } else {
+                    found.stopped = found.stopped.into_iter().chain([name]).min();
+                }
             }
             from = Key::read(&key)?.next();
         }

@@ -13,9 +13,10 @@ use crate::limits::{DEFINITIONS_IN_TRANSIT_MAX, ENTRY_PARCELS_MAX, PENDING_COPIE
 use crate::reply::{Refusal, Reply, Span};
 use crate::shared;
 use crate::store::{Store, StoreError};
-use crate::tables::row::{self, Ids, StoredParcel, Transit};
+use crate::tables::row::{self, Ids, StoredParcel, Transit, Via};
 use crate::tables::{Key, QueueId, key};
 use crate::tx::Tx;
+use crate::versions::JOINS;
 
 /// How the messages of the current command get their partitions.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -49,6 +50,8 @@ impl Placing {
 pub(crate) struct Sent {
     /// By the current command.
     pub(crate) span: Option<Span>,
+    /// The relayed parcel that the current command is taking.
+    pub(crate) via: Option<Via>,
     parcels: u64,
     /// Of those, the ones before the current command.
     earlier: u64,
@@ -60,6 +63,12 @@ impl Sent {
     }
 }
 
+/// Whether the current messages go through an outbox even if they belong to this partition, so that a full
+/// partition does not hold up those for the others.
+pub(crate) fn is_passing<S: Store>(tx: &Tx<'_, S>) -> bool {
+    tx.placing == Placing::Passing && tx.version >= JOINS
+}
+
 /// Backpressure: refuses more for an outbox that is full.
 pub(crate) fn check_room<S: Store>(tx: &Tx<'_, S>, namespace: u32, to: &Transit) -> Result<(), Stop> {
     if tx.sent.parcels - tx.sent.earlier > ENTRY_PARCELS_MAX {
@@ -69,6 +78,10 @@ pub(crate) fn check_room<S: Store>(tx: &Tx<'_, S>, namespace: u32, to: &Transit)
     // Only the state knows how many parcels a batch makes, so the leader cannot limit them.
     if tx.sent.parcels > ENTRY_PARCELS_MAX {
         return Err(Refusal::Postponed.into());
+    }
+    // Their source keeps them until they have arrived, so its own outbox is the bound.
+    if is_passing(tx) {
+        return Ok(());
     }
     let Transit { messages, bytes, .. } =
         row::get(&tx.rows, &key::transit(namespace, to))?.unwrap_or_default();
@@ -93,7 +106,7 @@ pub(crate) fn push<S: Store>(
     mut stored: StoredParcel,
 ) -> Result<u64, StoreError> {
     let place = key::transit(namespace, &to);
-    let mut outbox = row::get(&tx.rows, &place)?.unwrap_or(to);
+    let mut outbox = row::get(&tx.rows, &place)?.unwrap_or(Transit { progress_ms: progress_ms(tx), ..to });
     let (count, messages) = (stored.parcel.lengths.len() as u64, std::mem::take(&mut stored.parcel.messages));
     outbox.messages += count;
     outbox.bytes += messages.len() as u64;
@@ -107,6 +120,10 @@ pub(crate) fn push<S: Store>(
     match stored.shared {
         0 => stored.shared = shared::create(tx, namespace, messages, Vec::new())?,
         known => shared::pin(tx, (QueueId::shared(namespace), known))?,
+    }
+    stored.via = tx.sent.via;
+    if let Some(via) = stored.via {
+        tx.rows.insert(&key::onward(namespace, via, first), Bytes::new())?;
     }
     tx.rows.insert(&key::parcel(first), stored.encode_to_vec().into())?;
     tx.rows.insert(&key::transit_order(&place, first), Bytes::new())?;
@@ -125,14 +142,23 @@ pub(crate) fn trim<S: Store>(tx: &mut Tx<'_, S>, command: &TrimRelayed) -> Done 
         let mut outbox: Transit = row::get(&tx.rows, &place)?.unwrap_or_default();
         outbox.messages = outbox.messages.saturating_sub(lengths.len() as u64);
         outbox.bytes = outbox.bytes.saturating_sub(lengths.into_iter().map(u64::from).sum());
+        outbox.progress_ms = progress_ms(tx);
         match outbox.messages {
             0 => tx.rows.delete(&place)?,
             _ => tx.put_message(&place, &outbox)?,
         }
         tx.rows.delete(&key::parcel(*number))?;
         tx.rows.remove(&key::transit_order(&place, *number), &[])?;
-        shared::release(tx, key::namespace_of_transit(&place)?, stored.shared)?;
+        let namespace = key::namespace_of_transit(&place)?;
+        if let Some(via) = stored.via {
+            tx.rows.remove(&key::onward(namespace, via, *number), &[])?;
+        }
+        shared::release(tx, namespace, stored.shared)?;
     }
     tx.effects.push(Effect::InTransit);
     Ok(Reply::Done)
+}
+
+fn progress_ms<S: Store>(tx: &Tx<'_, S>) -> u64 {
+    if tx.version >= JOINS { tx.now_ms } else { 0 }
 }

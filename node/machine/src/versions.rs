@@ -43,6 +43,10 @@ pub const EXCHANGES: u32 = 5;
 /// limits on ready messages, single active consumers, consumer priorities, delaying exchanges, quotas for
 /// keys, the catalogue of shards, partitioned queues, and compression.
 pub const OUTBOXES: u32 = 6;
+/// Fan-ins and events are parts of a transaction. Partition 0 passes relayed messages on without waiting for
+/// their targets, and remembers them beyond their queue's deletion. Messages without a key avoid partitions
+/// that are down or full. A publish that a stopped binding or route would miss is refused.
+pub const JOINS: u32 = 7;
 
 /// The versions of entries and rows that a program reads and writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -21,6 +21,8 @@ const BATCH_ROWS: u64 = 12;
 const ID_ROWS: u64 = 4;
 /// A key of the KV, with its deadline.
 const PUT_ROWS: u64 = 8;
+/// A join reads and writes its record, and may cancel a timer and publish.
+const JOIN_ROWS: u64 = 2 * PUT_ROWS + SMALL + BATCH_ROWS;
 /// A requirement.
 const REQUIRE_ROWS: u64 = 4;
 /// A range of leases is looked for, and leaves parts of runs at both of its ends.
@@ -53,6 +55,7 @@ pub(crate) fn transaction(command: &Transact) -> u64 {
     settles
         + if is_routed { INCREMENTAL / 4 } else { 0 }
         + taken
+        + command.joins.len() as u64 * JOIN_ROWS
         + publishes
         + (command.put.len() + command.reports.len()) as u64 * PUT_ROWS
         + command.require.len() as u64 * REQUIRE_ROWS
@@ -67,7 +70,11 @@ pub(crate) fn relay(command: &Relay) -> u64 {
     // A definition touches the subscriptions that it lists, and each takes some bytes of it.
     let definitions = command.parcels.iter().map(|one| 4 * SMALL + one.messages.len() as u64).sum();
     // It stops when the entry is full.
-    WHOLE_ENTRY.min(if command.cargo() == Cargo::Definitions { definitions } else { messages })
+    WHOLE_ENTRY.min(match command.cargo() {
+        Cargo::Definitions => definitions,
+        Cargo::Joins => command.parcels.len() as u64 * JOIN_ROWS,
+        Cargo::Placed | Cargo::Unplaced => messages,
+    })
 }
 
 #[cfg(test)]

@@ -10,9 +10,9 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use quorate_proto::peer::v1::directory_client::DirectoryClient;
-use quorate_proto::peer::v1::{FetchRequest, GatewayCall, RelayRequest};
+use quorate_proto::peer::v1::{FetchRequest, GatewayCall};
 pub use quorate_proto::peer::v1::{
-    NamespaceUsage, NodeReport, RelayResponse, ReplicaReport, ReportResponse, ShardRequest,
+    NamespaceUsage, NodeReport, RelayRequest, RelayResponse, ReplicaReport, ReportResponse, ShardRequest,
 };
 use tonic::transport::Channel;
 use tonic::{Response, Status};
@@ -81,14 +81,9 @@ impl Links {
     }
 
     /// Hands an encoded relay command to a shard's leader.
-    pub async fn relay(
-        &self,
-        addr: &str,
-        cluster_id: Bytes,
-        (command, is_probe): (Bytes, bool),
-    ) -> Result<RelayResponse, String> {
-        let deadline = SLOW_TIMEOUT + Duration::from_secs((command.len() / RELAY_BYTES_PER_SECOND) as u64);
-        self.within(addr, deadline, self.to(addr).relay(RelayRequest { cluster_id, command, is_probe })).await
+    pub async fn relay(&self, addr: &str, request: RelayRequest) -> Result<RelayResponse, String> {
+        let transfer = Duration::from_secs((request.command.len() / RELAY_BYTES_PER_SECOND) as u64);
+        self.within(addr, SLOW_TIMEOUT + transfer, self.to(addr).relay(request)).await
     }
 
     /// Calls a node's Kafka gateway.

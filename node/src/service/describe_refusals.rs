@@ -26,7 +26,7 @@ fn reason(refusal: &Refusal) -> Reason {
         Refusal::NamespaceExists(_) => Reason::NamespaceExists,
         Refusal::NamespaceInUse { .. } => Reason::NamespaceInUse,
         Refusal::UnknownExchange(_) => Reason::UnknownExchange,
-        Refusal::InUse { .. } => Reason::InUse,
+        Refusal::InUse { .. } | Refusal::AwaitsQueue(_) => Reason::InUse,
         Refusal::QuotaReached { .. } => Reason::QuotaReached,
         Refusal::UnknownQueue(_) => Reason::UnknownQueue,
         Refusal::UnknownSubscription(_) => Reason::UnknownSubscription,
@@ -44,7 +44,7 @@ fn reason(refusal: &Refusal) -> Reason {
         Refusal::QueueFull { .. } | Refusal::LagReached { .. } | Refusal::CopiesPending { .. } => {
             Reason::QueueFull
         }
-        Refusal::TransitFull { .. } => Reason::QueueFull,
+        Refusal::TransitFull { .. } | Refusal::Stopped(_) => Reason::QueueFull,
         Refusal::PartitionRequired { .. } => Reason::PartitionRequired,
         Refusal::TooFewPartitions(_) => Reason::TooFewPartitions,
         Refusal::CrossPartition { .. } => Reason::CrossPartition,
@@ -84,6 +84,8 @@ fn details(refusal: &Refusal) -> Details {
         }
         Refusal::UnknownMessage(position) | Refusal::NotDelayed(position) => facts([("position", position)]),
         Refusal::UnknownExchange(name) => facts([("exchange", name)]),
+        Refusal::AwaitsQueue(queue) => facts([("what", &"messages in transit"), ("queue", queue)]),
+        Refusal::Stopped(queue) => facts([("what", &"stopped binding or route"), ("queue", queue)]),
         Refusal::InUse { name, what } => facts([("name", name), ("what", what)]),
         Refusal::UnknownId(id) => facts([("id", id)]),
         Refusal::UnknownUser(name) | Refusal::UserExists(name) => facts([("user", name)]),

@@ -75,7 +75,7 @@ use parking_lot::RwLock;
 use quorate_machine::command::{Ask, Command, Measured, Op};
 use quorate_machine::read::ReadError;
 use quorate_machine::reply::{Refusal, Reply};
-use quorate_machine::versions::{EXCHANGES, OUTBOXES};
+use quorate_machine::versions::{EXCHANGES, JOINS, OUTBOXES};
 use quorate_raft::peers::Me;
 use quorate_raft::transport::Transport;
 use quorate_simpoint::{Bug, planted};
@@ -98,6 +98,7 @@ pub use crate::shards::FIRST;
 pub use admit::Target;
 pub use context::Context;
 pub use rate_limit::{RateLimiter, UserLimits};
+pub use relay::Purpose;
 pub use served::Chores;
 
 /// Backups that a node makes at a time: each keeps pages and records from being reused.
@@ -280,8 +281,8 @@ impl Service {
                 None => self.0.admission.command_permit(context.owner(), cost(&command)).await?,
             };
             let shard = self.shard(context)?;
-            let checks = [Op::check_before_exchanges, Op::check_before_outboxes];
-            for (version, check) in [EXCHANGES, OUTBOXES].into_iter().zip(checks) {
+            let checks = [Op::check_before_exchanges, Op::check_before_outboxes, Op::check_before_joins];
+            for (version, check) in [EXCHANGES, OUTBOXES, JOINS].into_iter().zip(checks) {
                 if shard.replica.written_version() < version
                     && let Some(Err(refusal)) = command.op().map(check)
                     && !self.is_active(context, version).await?

@@ -41,13 +41,16 @@ pub struct Listed {
     pub partition_shards: Vec<ShardId>,
     /// Messages and definitions that wait for other partitions.
     pub(super) in_transit: u64,
+    /// A queue that some of those are for; may be empty.
+    pub(super) awaited_queue: String,
 }
 
 impl Listed {
     /// One that this state holds.
     pub(super) fn stored(state: &impl Read, shard: ShardId, info: NamespaceInfo) -> Result<Self, ReadError> {
         let in_transit = read::outboxes(state, Some(&info.name))?.iter().map(|outbox| outbox.messages).sum();
-        Ok(Self { info, shard, is_available: true, partition_shards: vec![shard], in_transit })
+        let awaited_queue = read::awaited_queue(state, &info.name)?.unwrap_or_default();
+        Ok(Self { info, shard, is_available: true, partition_shards: vec![shard], in_transit, awaited_queue })
     }
 }
 
@@ -227,6 +230,7 @@ impl Service {
             is_available: true,
             partition_shards: Vec::new(),
             in_transit: 0,
+            awaited_queue: String::new(),
         };
         all.extend(stored.into_iter().map(listed));
         all.sort_by(|one, other| one.info.name.cmp(&other.info.name));

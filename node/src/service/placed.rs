@@ -101,6 +101,7 @@ impl Service {
                 idempotency_keys,
                 bytes,
                 in_transit,
+                awaited_queue,
                 ..
             } = found.unwrap_or_default();
             let Placement { name, revision, quotas, .. } = placement;
@@ -117,7 +118,7 @@ impl Service {
                 idempotency_keys,
                 bytes,
             };
-            Listed { info, shard, is_available, partition_shards: vec![shard], in_transit }
+            Listed { info, shard, is_available, partition_shards: vec![shard], in_transit, awaited_queue }
         };
         placements.into_iter().map(listed).collect()
     }
@@ -129,6 +130,9 @@ impl Listed {
         match (self.info.queues, self.info.keys + self.info.idempotency_keys) {
             _ if !self.is_available => {
                 Err(CatalogueError::Busy("the namespace's shard has no leader".into()).into())
+            }
+            (0, 0) if !self.awaited_queue.is_empty() => {
+                Err(Refusal::AwaitsQueue(self.awaited_queue.clone()).into())
             }
             (0, 0) if self.in_transit > 0 => Err(Refusal::InUse { name, what: "messages in transit" }.into()),
             (0, 0) => Ok(()),

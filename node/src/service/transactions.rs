@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_machine::command::{
-    Cancel, Publish, PublishTo, Put, Report, Require, SettleLease, TakeParked, Transact,
+    Cancel, Join, Publish, PublishTo, Put, Report, Require, SettleLease, TakeParked, Transact,
 };
 use quorate_machine::limits::{SETTLE_RANGES_MAX, TRANSACTION_MESSAGES_MAX, TRANSACTION_PARTS_MAX};
 use quorate_machine::read;
@@ -47,6 +47,8 @@ pub struct Transaction {
     pub publish: Vec<(String, Vec<Bytes>)>,
     /// Keys that are written.
     pub put: Vec<Put>,
+    /// Steps of fan-ins and events.
+    pub joins: Vec<Join>,
     /// A [`Tolerance`](quorate_machine::command::Tolerance).
     pub tolerance: i32,
     /// Length of the request as it came, in bytes.
@@ -70,6 +72,8 @@ pub struct Counts {
     pub messages: usize,
     /// Keys that are written.
     pub put: usize,
+    /// Steps of fan-ins and events.
+    pub joins: usize,
 }
 
 impl Counts {
@@ -85,12 +89,13 @@ impl Counts {
         at_most("take_parked", self.take_parked, TRANSACTION_PARTS_MAX)?;
         at_most("publish", self.publish, TRANSACTION_PARTS_MAX)?;
         at_most("publish", self.messages, TRANSACTION_MESSAGES_MAX)?;
+        at_most("joins", self.joins, TRANSACTION_PARTS_MAX)?;
         at_most("put", self.put, TRANSACTION_PARTS_MAX)
     }
 
     fn sum(&self) -> usize {
         let taken = self.settle + self.cancel + self.take_parked;
-        self.require + taken + self.publish + self.messages + self.put
+        self.require + taken + self.publish + self.messages + self.put + self.joins
     }
 }
 
@@ -104,6 +109,7 @@ impl Transaction {
             publish: self.publish.len(),
             messages: self.publish.iter().map(|(_, messages)| messages.len()).sum(),
             put: self.put.len(),
+            joins: self.joins.len(),
         }
     }
 
@@ -135,6 +141,7 @@ impl Transaction {
             take_parked: self.take_parked.clone(),
             publish: self.publish.iter().map(batch).collect(),
             put: self.put.clone(),
+            joins: self.joins.clone(),
             ..Transact::default()
         }
     }
@@ -146,7 +153,7 @@ impl Transaction {
 
     /// What is acknowledged or deleted takes no room: that goes on when the disk is full.
     fn takes_room(&self) -> bool {
-        !self.publish.is_empty() || self.put.iter().any(|put| !put.delete)
+        !self.publish.is_empty() || !self.joins.is_empty() || self.put.iter().any(|put| !put.delete)
     }
 
     fn into_command(
@@ -170,7 +177,9 @@ impl Transaction {
             Ok(PublishTo { queue, lengths, messages, attributes })
         });
         let publish = publish.collect::<Result<_, Refusal>>()?;
-        let Self { producer, epoch, seq, acked_seq, require, cancel, take_parked, put, tolerance, .. } = self;
+        let Self {
+            producer, epoch, seq, acked_seq, require, cancel, take_parked, put, joins, tolerance, ..
+        } = self;
         let reasons = reasons.into_list();
         Ok(Transact {
             namespace,
@@ -187,6 +196,7 @@ impl Transaction {
             take_parked,
             tolerance,
             reports,
+            joins,
             routes: Vec::new(),
             exchange_routes: Vec::new(),
         })
@@ -214,11 +224,15 @@ impl Service {
         mut transaction: Transaction,
     ) -> Result<Transacted, CommandError> {
         transaction.counts().check()?;
-        self.let_publish(context, transaction.counts().messages as u64).await?;
+        let continuations = transaction.joins.iter().filter(|join| !join.queue.is_empty()).count();
+        self.let_publish(context, (transaction.counts().messages + continuations) as u64).await?;
         let mut is_routed = false;
         for (queue, messages) in &mut transaction.publish {
             is_routed |= queue == quorate_terms::routing::EXCHANGES;
             context.principal().remove_false_user_ids(context.namespace(), messages);
+        }
+        if !transaction.joins.is_empty() {
+            Box::pin(self.prepare_joins(context, &mut transaction)).await?;
         }
         let (routes, exchange_routes) = match context.namespace().contains('@') {
             true => Box::pin(self.probe(context, &mut transaction)).await?,

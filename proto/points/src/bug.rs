@@ -324,6 +324,14 @@ bugs! {
     ConfirmedBeforeRelay = "confirmed-before-relay", "P2";
     /// A partition drops relayed messages for a queue whose definition has not arrived yet.
     RelayOvertakesDefinition = "relay-overtakes-definition", "P9";
+    /// Partition 0 forgets which relayed messages it has taken when their queue is deleted.
+    MarkerDiesWithQueue = "marker-dies-with-queue", "P5";
+    /// A source sends nothing new while partition 0 still has to pass an earlier message on.
+    OnwardBlocksSource = "onward-blocks-source", "P8";
+    /// A fan-in is counted in whichever partition a child runs.
+    FanInStaysLocal = "fan-in-stays-local", "P6";
+    /// An event is recorded in whichever partition its waiter or signal runs.
+    EventStaysLocal = "event-stays-local", "P9";
     /// A backup opens the shards' snapshots while relays go on.
     BackupWithoutPause = "backup-without-pause", "P6";
     /// A consumer with less credit than partitions gives none to the last ones.

@@ -3,6 +3,7 @@
 
 pub mod failure;
 pub mod histogram;
+pub mod joins;
 pub mod limits;
 pub mod names;
 pub mod partitions;

@@ -4,8 +4,10 @@ mod access;
 mod bank;
 mod disasters;
 mod elastic;
+pub mod joins;
 mod partition_commands;
 mod partitions;
+mod passing;
 mod routing;
 
 use serde_json::Value;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_client::{Delivery, Error, Transaction, Which};
+use quorate_client::{Delivery, Error, StepOutcome, Transaction, Which};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -59,6 +59,14 @@ pub(super) enum Step {
         name: String,
         index: u32,
         of: u32,
+        queue: String,
+        content_type: ContentType,
+        message: Outgoing,
+    },
+    FanInTimeout {
+        name: String,
+        of: u32,
+        timeout_ms: Millis,
         queue: String,
         content_type: ContentType,
         message: Outgoing,
@@ -169,6 +177,13 @@ pub(super) fn build(state: &State, steps: Vec<Step>, data: &Bytes) -> Result<Tra
             Step::FanIn { name, index, of, queue, content_type, message } => {
                 tx.fan_in(&name, (index, of), &target(queue, content_type), message.message(data)?)
             }
+            Step::FanInTimeout { name, of, timeout_ms, queue, content_type, message } => tx.fan_in_timeout(
+                &name,
+                of,
+                timeout_ms.0,
+                &target(queue, content_type),
+                message.message(data)?,
+            ),
             Step::WaitForEvent { name, timeout_ms, queue, content_type, message } => {
                 tx.wait_for_event(&name, timeout_ms.0, &target(queue, content_type), message.message(data)?)
             }
@@ -207,7 +222,7 @@ pub(super) async fn commit(state: Arc<State>, steps: Vec<Step>, data: Bytes) -> 
         _ => None,
     };
     let acked: Vec<_> = steps.iter().filter_map(acked).collect();
-    let done = build(&state, steps, &data)?.commit().await?;
+    let (done, outcomes) = build(&state, steps, &data)?.commit_with_outcomes().await?;
     for (consumer, lease) in acked {
         consumer.forget(lease);
     }
@@ -218,7 +233,10 @@ pub(super) async fn commit(state: Arc<State>, steps: Vec<Step>, data: Bytes) -> 
         )
     });
     let versions: Vec<_> = done.versions.iter().copied().map(Big).collect();
-    Ok(Reply::of(&json!({ "published": published.collect::<Value>(), "versions": versions })))
+    let outcomes: Vec<_> = outcomes.into_iter().map(StepOutcome::as_str).collect();
+    Ok(Reply::of(
+        &json!({ "published": published.collect::<Value>(), "versions": versions, "outcomes": outcomes }),
+    ))
 }
 
 #[derive(Deserialize)]

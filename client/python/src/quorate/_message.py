@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
 E = TypeVar("E")
 EVENT = "quorate-event"
+TIMEOUT = "quorate-timeout"
 
 
 class Message(Generic[T]):
@@ -125,12 +126,14 @@ class BaseMessage(Generic[T]):
     def event_as(self, type: Any) -> Any: ...
     def event_as(self, type: Any) -> Any:
         """Decodes the event as a type."""
-        return None if self.timed_out else decode(json_codec(type), self.headers[EVENT], "the event")
+        event = self.headers.get(EVENT)
+        return None if event is None else decode(json_codec(type), event, "the event")
 
     @property
     def timed_out(self) -> bool:
-        """Whether a message of `wait_for_event` came without its event."""
-        return EVENT not in self.headers
+        """Whether the timeout of `wait_for_event` or `fan_in_timeout` published this message."""
+        is_timer = (self.id or "").startswith("event/") and EVENT not in self.headers
+        return is_timer or TIMEOUT in self.headers
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} position={self.position}>"

@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from typing import Any, overload
+from typing import Any, Literal, overload
 
 from ._codec import T, decode, json_codec
 from ._receipt import Receipt as Receipt
@@ -15,6 +15,8 @@ class Committed:
 
     published: Sequence[Receipt]
     versions: Sequence[int]
+    outcomes: Sequence[Literal["delivered", "kept", "late", "duplicate", "relayed", "unknown"]] = ()
+    """What each step of a fan-in or an event did, in order."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -113,6 +113,27 @@ class BaseTransaction:
         child = {"name": text("name", name), "index": integer("index", index, 0, of - 1), "of": of}
         return self._add(fan_in=child | self._outgoing(queue_name(queue), queue._codec, value, options))
 
+    def fan_in_timeout(
+        self,
+        name: str,
+        of: int,
+        timeout: Duration,
+        queue: BaseQueue[T],
+        value: T | Message[T],
+        **options: Unpack[MessageOptions],
+    ) -> Self:
+        """Publishes `value` if the fan-in lacks one of its `of` children after `timeout`.
+
+        Later children are late. Only a fan-in's first timeout counts.
+        """
+        step = {
+            "name": text("name", name),
+            "of": integer("of", of, 1, CHILDREN_MAX),
+            "timeout_ms": seconds("timeout", timeout) * 1000,
+        }
+        then = self._outgoing(queue_name(queue), queue._codec, value, options)
+        return self._add(fan_in_timeout=step | then)
+
     def wait_for_event(
         self,
         name: str,
@@ -130,7 +151,10 @@ class BaseTransaction:
         return self._add(wait_for_event=wait | then)
 
     def signal(self, name: str, value: object = None) -> Self:
-        """Signals an event with JSON of at most 4 KiB. Only the first signal of a name counts."""
+        """Signals an event with JSON of at most 4 KiB. Only the first signal of a name counts.
+
+        The commit's `outcomes` tell whether it came in time.
+        """
         event = json_text(value, "the event", EVENT_BYTES_MAX)
         return self._add(signal={"name": text("name", name), "json": event})
 
@@ -222,4 +246,4 @@ class BaseTransaction:
         for message in self._acked:
             message._settled = True
         published = [Receipt(it["queue"], int(it["position"]), it["duplicate"]) for it in done["published"]]
-        return Committed(published, [int(version) for version in done["versions"]])
+        return Committed(published, [int(version) for version in done["versions"]], tuple(done["outcomes"]))

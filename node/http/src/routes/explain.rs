@@ -35,6 +35,8 @@ const OBSTACLES_MAX: usize = 1000;
 /// - `leased`: consumers hold `count` messages, among them the one at `position`.
 /// - `rate_limit`: `count` messages wait until `until`. With a limit per `header`, `key` is the tenant.
 /// - `concurrency_limit`: `limit` messages are leased, and `count` wait. The tenant is given likewise.
+/// - `fan_in`: the fan-in `name` has `count` `of` its children, and lacks `missing`. It times out at `until`.
+/// - `step_rejected`: `count` relayed steps did not fit their records. The last has the key `name`, and `reason`.
 /// - `unavailable`: `partition` did not answer.
 /// - `in_transit`: `count` messages wait in `partition` to be relayed to their own.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
@@ -62,6 +64,8 @@ enum ObstacleKind {
     ConcurrencyLimit,
     Unavailable,
     InTransit,
+    FanIn,
+    StepRejected,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -88,6 +92,15 @@ struct Obstacle {
     header: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     limit: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    of: Option<u32>,
+    /// At most the first ten.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    missing: Option<Vec<u32>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -132,6 +145,13 @@ fn obstacle(found: Found) -> Obstacle {
         Found::ConcurrencyLimit { header, tenant, limit, messages } => {
             let found = of(Kind::ConcurrencyLimit, messages).at(0, &tenant, 0);
             Obstacle { header: unless_default(header), limit: Some(limit), ..found }
+        }
+        Found::FanIn { name, done, of: children, missing, until_ms } => {
+            let found = of(Kind::FanIn, done.into()).at(0, &[], until_ms);
+            Obstacle { name: Some(name), of: Some(children), missing: Some(missing), ..found }
+        }
+        Found::StepRejected { name, reason, steps } => {
+            Obstacle { name: Some(name), reason: Some(reason), ..of(Kind::StepRejected, steps) }
         }
         Found::Empty => of(Kind::Empty, 0),
         Found::Looking { positions } => of(Kind::Looking, positions),

@@ -87,6 +87,7 @@ fn what(op: &Op) -> Option<(Act, String, String)> {
         | Op::PartitionQueue(_)
         | Op::Relay(_)
         | Op::TrimRelayed(_)
+        | Op::AvoidPartitions(_)
         | Op::GiveNodeIds(_)
         | Op::RaiseVersion(_)
         | Op::BeginEpoch(_) => return None,

@@ -324,6 +324,8 @@ pub struct Naive {
     pub is_before_exchanges: bool,
     /// Whether the current entry has version 6 or later.
     pub has_outboxes: bool,
+    /// The current entry is of version 7 or later.
+    pub has_joins: bool,
     /// Id of the user who owns what the command under way sets up; 0: none.
     pub(crate) owner: u64,
     /// By name.

@@ -24,6 +24,7 @@ impl Naive {
         self.now_ms = self.now_ms.max(time_ms);
         self.is_first_version = version == 1;
         self.is_before_exchanges = version < 5;
+        self.has_joins = version >= 7;
         self.has_outboxes = version >= 6;
         self.trim_all();
     }
@@ -96,6 +97,7 @@ impl Naive {
             Op::PartitionQueue(_)
             | Op::Relay(_)
             | Op::TrimRelayed(_)
+            | Op::AvoidPartitions(_)
             | Op::CreateLog(_)
             | Op::UpdateLog(_)
             | Op::Append(_)

@@ -205,6 +205,13 @@ impl Naive {
         let id = self.space(namespace)?.id;
         for message in messages {
             let subject = content(message).subject;
+            let is_stopped = |(_, queue): &(&String, &Queue)| {
+                let matches = queue.routes.iter().any(|route| is_route(route, &subject));
+                self.has_joins && queue.namespace == id && matches && !takes(self, queue, &subject)
+            };
+            if let Some((path, _)) = self.queues.iter().find(is_stopped) {
+                return Err(Refusal::Stopped(parts(path).1.into()));
+            }
             if !self.queues.values().any(|queue| queue.namespace == id && takes(self, queue, &subject)) {
                 return Err(Refusal::Unroutable(subject));
             }

@@ -17,7 +17,10 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<BTreeMap<u32, 
     for (key, value) in scan(store, &key::all(Table::Kv))? {
         let namespace = u32::from_be_bytes(key[1..5].try_into().map_err(|_| "record key is too short")?);
         let name = String::from_utf8(key[5..].to_vec()).map_err(|_| "key is not valid UTF-8")?;
-        let Value { version, value, expires_ms, is_record } = row::decode(&key, value).map_err(failed)?;
+        let stored: Value = row::decode(&key, value).map_err(failed)?;
+        let index_rows = crate::joins::index_rows(namespace, KvKey::stored(&name).map_err(failed)?, &stored);
+        view.expected.extend(index_rows.iter().map(|row| row.to_vec()));
+        let Value { version, value, expires_ms, is_record, .. } = stored;
         let counts = counts.entry(namespace).or_default();
         let (keys, bytes) = counts.kv_counters(is_record);
         (*keys, *bytes) = (*keys + 1, *bytes + (name.len() + value.len()) as u64);

@@ -78,6 +78,7 @@ fn indexes(store: &impl Read, view: &View) -> Result<(), String> {
         Table::Deadline,
         Table::Throttled,
         Table::Unthrottled,
+        Table::OpenFanIn,
     ] {
         for (key, _) in scan(store, &key::all(table))? {
             if view.expected.contains(&key[..]) {
@@ -96,6 +97,9 @@ fn indexes(store: &impl Read, view: &View) -> Result<(), String> {
 }
 
 fn is_left_over(store: &impl Read, view: &View, table: Table, key: &[u8]) -> Result<bool, String> {
+    if table == Table::OpenFanIn {
+        return Ok(false);
+    }
     if matches!(table, Table::Throttled | Table::Unthrottled) {
         return Ok(!view.subs.contains_key(&key::leading_sub(key).map_err(failed)?));
     }
@@ -112,7 +116,8 @@ fn is_left_over(store: &impl Read, view: &View, table: Table, key: &[u8]) -> Res
                 | Due::Unused
                 | Due::Outbox
                 | Due::Status
-                | Due::Refill,
+                | Due::Refill
+                | Due::Join,
             ) => return Ok(false),
             // Those to come are expected; one of the past waits for the tick.
             Some(Due::Expiry) => {

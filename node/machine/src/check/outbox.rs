@@ -40,7 +40,7 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
         ensure(messages > 0 && messages == outbox.messages, || format!("{outbox:?} has {messages} copies"))?;
     }
     let rows = scan(store, &key::all(Table::Pending))?.len() as u64;
-    ensure(rows == pins.values().sum(), || "pending copies have no outbox".into())?;
+    ensure(rows == pins.values().sum::<u64>(), || "pending copies have no outbox".into())?;
     for (id, queue) in &view.queues {
         let counted = pending.get(id).copied().unwrap_or_default();
         ensure((queue.pending, queue.pending_bytes, queue.inbound) == counted, || {
@@ -52,7 +52,8 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
     for (key, value) in scan(store, &key::all(Table::Namespace))? {
         let (row, id): (Namespace, _) =
             (row::decode(&key, value).map_err(failed)?, Fields::of(&key).u32().map_err(failed)?);
-        let inbound = pending.iter().filter(|(queue, _)| queue.namespace == id).map(|(_, sum)| sum.2).sum();
+        let inbound: u64 =
+            pending.iter().filter(|(queue, _)| queue.namespace == id).map(|(_, sum)| sum.2).sum();
         ensure(row.inbound == inbound, || format!("{row:?} has {inbound} blocked copies of publishes"))?;
     }
     super::transit::count(store, &mut pins)?;

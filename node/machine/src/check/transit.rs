@@ -33,9 +33,12 @@ pub(super) fn count(store: &impl Read, pins: &mut BTreeMap<(QueueId, u64), u64>)
     let (mut counted, parcels) = (BTreeMap::<_, (u64, u64)>::new(), scan(store, &key::all(Table::Parcel))?);
     let orders = scan(store, &key::all(Table::TransitOrder))?.len();
     ensure(orders == parcels.len(), || format!("outboxes list {orders} of {} parcels", parcels.len()))?;
+    let mut onward = Vec::new();
     for (place, value) in parcels {
-        let StoredParcel { parcel, shared: id, outbox, .. } = row::decode(&place, value).map_err(failed)?;
+        let StoredParcel { parcel, shared: id, outbox, via, .. } =
+            row::decode(&place, value).map_err(failed)?;
         let namespace = key::namespace_of_transit(&outbox).map_err(failed)?;
+        onward.extend(via.map(|via| key::onward(namespace, via, parcel.number).to_vec()));
         let bytes = shared::read(store, namespace, id).map_err(failed)?.len() as u64;
         let order = key::transit_order(&Key::read(&outbox).map_err(failed)?, parcel.number);
         let is_whole = bytes == parcel.lengths.iter().copied().map(u64::from).sum::<u64>();
@@ -46,6 +49,11 @@ pub(super) fn count(store: &impl Read, pins: &mut BTreeMap<(QueueId, u64), u64>)
         let sum = counted.entry(outbox.to_vec()).or_default();
         *sum = (sum.0 + parcel.lengths.len() as u64, sum.1 + bytes);
     }
+    onward.sort();
+    let listed = scan(store, &key::all(Table::Onward))?;
+    ensure(listed.iter().map(|(place, _)| place).eq(&onward), || {
+        "the wrong parcels are listed as onward".into()
+    })?;
     for (place, value) in scan(store, &key::all(Table::Transit))? {
         let (row, sum): (Transit, _) =
             (row::decode(&place, value).map_err(failed)?, counted.remove(&place[..]));

@@ -13,6 +13,7 @@ mod catalogue;
 mod consumer;
 mod declare;
 mod forward;
+mod join;
 mod log;
 mod message;
 mod namespace;
@@ -37,6 +38,7 @@ pub use catalogue::{
 };
 pub use consumer::{Attach, Away, Credit, Detach, Outcome, Settle, SettleRange};
 pub use forward::{Forward, ForwardOn};
+pub use join::{Join, JoinKind, JoinOutcome};
 pub use log::{
     Append, Compaction, CreateLog, LogConfig, LogSettings, Mark, Marker, Sequence, TrimLog, UNLIMITED_COUNT,
     UpdateLog,
@@ -44,7 +46,8 @@ pub use log::{
 pub use message::{Action, Reschedule, Selector, Unpark};
 pub use namespace::{IDEMPOTENCY_PREFIX, PutNamespace, Quotas};
 pub use partition::{
-    Cargo, Definition, ExchangeRoute, Parcel, PartitionQueue, Relay, SubDefinition, SubjectRoute, TrimRelayed,
+    AvoidPartitions, Cargo, Definition, ExchangeRoute, Parcel, PartitionQueue, Relay, SubDefinition,
+    SubjectRoute, TrimRelayed,
 };
 pub use producer::{CloseProducer, OpenProducer, Publish};
 pub use queue::{CreateQueue, DeleteQueue, Purge, UpdateQueue};

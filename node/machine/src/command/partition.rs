@@ -38,12 +38,27 @@ pub struct Relay {
     /// A [`Cargo`].
     #[prost(enumeration = "Cargo", tag = "3")]
     pub cargo: i32,
-    /// Empty for definitions, and for messages that are routed by subject.
+    /// Empty for definitions and joins, and for messages that are routed by subject.
     #[prost(string, tag = "4")]
     pub queue: String,
     /// In ascending order.
     #[prost(message, repeated, tag = "5")]
     pub parcels: Vec<Parcel>,
+    /// Of unplaced messages: the source has trimmed every parcel below this number. Since version 7.
+    #[prost(uint64, tag = "6")]
+    pub floor: u64,
+}
+
+/// Replaces the list of a namespace's partitions that are down. Messages without a key go to the others.
+/// Since version 7.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct AvoidPartitions {
+    /// The namespace, without a partition.
+    #[prost(string, tag = "1")]
+    pub namespace: String,
+    /// In ascending order.
+    #[prost(uint32, repeated, tag = "2")]
+    pub partitions: Vec<u32>,
 }
 
 /// What an outbox between partitions holds.
@@ -56,6 +71,15 @@ pub enum Cargo {
     Unplaced = 1,
     /// Each parcel is one encoded [`Definition`].
     Definitions = 2,
+    /// Each parcel is one encoded [`Join`](super::Join). Since version 7.
+    Joins = 3,
+}
+
+impl Cargo {
+    /// Whether its target may pass messages on. The source then keeps a parcel until those have arrived too.
+    pub fn is_passed_on(self) -> bool {
+        matches!(self, Self::Unplaced | Self::Joins)
+    }
 }
 
 /// Messages that were published together. They have consecutive numbers, which a shard never reuses.

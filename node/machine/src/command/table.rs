@@ -474,4 +474,13 @@ operations! {
         audit: acts::on_queue(Act::PurgeQueue, &c.namespace, &c.queue),
         access: Access::Queue(Manage, &c.queue),
     }
+    /// Sets the partitions that messages without a key avoid.
+    46 AvoidPartitions {
+        validate: validate::avoid_partitions(c),
+        precheck: Ok(()),
+        apply: ops::avoid_partitions(tx, c),
+        weight: SMALL,
+        audit: None,
+        access: Access::ClusterAdmin,
+    }
 }

@@ -61,6 +61,9 @@ pub struct Transact {
     /// Likewise, the queues that its exchanges route to. Since version 6.
     #[prost(message, repeated, tag = "16")]
     pub exchange_routes: Vec<super::ExchangeRoute>,
+    /// Steps of fan-ins and events, applied after all other parts. Since version 7.
+    #[prost(message, repeated, tag = "17")]
+    pub joins: Vec<super::Join>,
 }
 
 /// The result of a message that is acknowledged, or the progress of one whose lease is extended. It is

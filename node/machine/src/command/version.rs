@@ -1,8 +1,10 @@
-//! Which operations need format version 5 or 6.
+//! Which operations need format version 5 or later.
 
 use quorate_terms::names::is_name;
 
-use super::{Condition, CreateQueue, DeclareQueue, Forward, Op, PutNamespace, Settle, Transact, UpdateQueue};
+use super::{
+    Cargo, Condition, CreateQueue, DeclareQueue, Forward, Op, PutNamespace, Settle, Transact, UpdateQueue,
+};
 use crate::compression::is_compressed;
 use crate::limits::{NAME_BYTES_MAX, REASON_BYTES_MAX};
 use crate::reply::Refusal;
@@ -81,6 +83,21 @@ impl Op {
             _ => return Ok(()),
         };
         let problem = format!("{what} needs format version 6: run `quorate cluster upgrade finalize`");
+        Err(Refusal::Invalid { field: "version", problem: problem.into() })
+    }
+
+    /// Refuses what the versions before [`JOINS`](crate::versions::JOINS) cannot read.
+    ///
+    /// # Errors
+    /// [`Refusal::Invalid`], which says to finalize the upgrade.
+    pub fn check_before_joins(&self) -> Result<(), Refusal> {
+        let what = match self {
+            Op::Transact(one) if !one.joins.is_empty() => "this step of a fan-in or an event",
+            Op::Relay(one) if one.floor != 0 || one.cargo() == Cargo::Joins => "this relay",
+            Op::AvoidPartitions(_) => "avoiding a partition",
+            _ => return Ok(()),
+        };
+        let problem = format!("{what} needs format version 7: run `quorate cluster upgrade finalize`");
         Err(Refusal::Invalid { field: "version", problem: problem.into() })
     }
 }

@@ -6,6 +6,7 @@ pub(crate) mod dead_routes;
 pub(crate) mod matching;
 pub(crate) mod options;
 pub(crate) mod remove;
+pub(crate) mod stopped;
 pub(crate) mod walk;
 
 use bytes::Bytes;

@@ -14,7 +14,7 @@ use crate::compression::Body;
 use crate::error::Stop;
 use crate::limits::{CHUNK_MESSAGES_WITH_ROWS_MAX, PRIORITY_MAX, PUBLISH_MESSAGES_MAX};
 use crate::message::{DELAYED, EXPIRES, IDENTIFIED, KEYED, PRIORITISED};
-use crate::reply::PositionRun;
+use crate::reply::{PositionRun, Refusal};
 use crate::store::{Store, StoreError};
 use crate::subs::capacity::{check_room, is_excepted, is_oversized, make_room};
 use crate::subs::chunks::{expiries, note_expiry};
@@ -26,6 +26,7 @@ use crate::tables::hash::{hash_of, id_of, lane_of};
 use crate::tables::row;
 use crate::tables::{EventKind, QueueId, key};
 use crate::tx::Tx;
+use crate::versions::JOINS;
 use crate::{ids, log, shared};
 
 /// Messages that may enter a queue.
@@ -58,13 +59,25 @@ pub(super) fn plan<'a, S: Store>(
     queue: QueueId,
     messages: Messages<'a>,
 ) -> Result<Plan<'a>, Stop> {
-    let split = split::plan(tx, queue, messages)?.map(Box::new);
-    let known = match &split {
-        Some(split) if split.local.lengths.is_empty() => Vec::new(),
-        Some(split) => admit(tx, queue, messages.like(&split.local))?,
-        None => admit(tx, queue, messages)?,
-    };
-    Ok(Plan { queue, messages, known, is_deferred: false, split })
+    let mut is_own_full = false;
+    loop {
+        let split = split::plan(tx, queue, messages, is_own_full)?.map(Box::new);
+        let admitted = match &split {
+            Some(split) if split.local.lengths.is_empty() => Ok(Vec::new()),
+            Some(split) => admit(tx, queue, messages.like(&split.local)),
+            None => admit(tx, queue, messages),
+        };
+        let may_rotate = tx.version >= JOINS && split.as_ref().is_some_and(|split| split.rotated.is_some());
+        match admitted {
+            // Otherwise the turn would stay with this partition, and the others would get nothing.
+            Err(Stop::Refused(Refusal::QueueFull { .. } | Refusal::LagReached { .. }))
+                if may_rotate && !is_own_full =>
+            {
+                is_own_full = true;
+            }
+            admitted => return Ok(Plan { queue, messages, known: admitted?, is_deferred: false, split }),
+        }
+    }
 }
 
 /// Returns [`Plan::known`].

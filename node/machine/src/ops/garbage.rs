@@ -100,7 +100,12 @@ fn sweep_one<S: Store>(
         Some(11) => {
             let namespace = fields.u32()?;
             let relayed = key::of_queue(Table::Relayed, QueueId::shared(namespace));
-            vec![key::tombstones(namespace), key::tombstone_orders(namespace), relayed]
+            vec![
+                key::tombstones(namespace),
+                key::tombstone_orders(namespace),
+                relayed,
+                key::all_passed(namespace),
+            ]
         }
         Some(12) => return trace::trim(tx, fields.queue()?, until),
         _ => {

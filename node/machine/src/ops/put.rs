@@ -10,13 +10,13 @@ use crate::effect::Effect;
 use crate::error::Stop;
 use crate::limits::KV_KEYS_MAX;
 use crate::names::KvKey;
-use crate::quotas;
 use crate::reply::Refusal;
 use crate::store::{Read, Store, StoreError};
 use crate::tables::row::{self, Namespace, Value};
 use crate::tables::{Key, key};
 use crate::tx::Tx;
 use crate::versions::{BATCHED, OUTBOXES};
+use crate::{joins, quotas};
 
 /// The version of a key; 0 if it is absent.
 pub(super) fn version<S: Store>(tx: &Tx<'_, S>, namespace: u32, key: KvKey<'_>) -> Result<u64, StoreError> {
@@ -24,8 +24,28 @@ pub(super) fn version<S: Store>(tx: &Tx<'_, S>, namespace: u32, key: KvKey<'_>) 
     Ok(found.map_or(0, |value| value.version))
 }
 
-/// Writes or deletes a key. Returns its version; of one that was deleted, that of the deletion.
+/// Who writes a key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Writer {
+    Client,
+    /// The state machine, for a fan-in or an event.
+    Join {
+        needs_quota: bool,
+    },
+}
+
+/// Writes or deletes a key for a client.
 pub(super) fn put<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, put: &Put) -> Result<u64, Stop> {
+    write(tx, namespace, put, Writer::Client)
+}
+
+/// Writes or deletes a key. Returns its version; of one that was deleted, that of the deletion.
+pub(super) fn write<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    put: &Put,
+    writer: Writer,
+) -> Result<u64, Stop> {
     let name = KvKey::of(&put.key)?;
     let key = key::kv(namespace, name);
     let stored = tx.rows.get(&key)?;
@@ -37,6 +57,7 @@ pub(super) fn put<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, put: &Put) -> Re
     let size = |value: &[u8]| (put.key.len() + value.len()) as u64;
     if let Some(old) = &old {
         uncount(&mut counts, &put.key, old);
+        joins::index_rows(namespace, name, old).iter().try_for_each(|row| tx.rows.remove(row, &[]))?;
         if old.expires_ms != 0 {
             tx.rows.remove(&key::deadline_kv(old.expires_ms, namespace, name), &[])?;
         }
@@ -48,15 +69,21 @@ pub(super) fn put<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, put: &Put) -> Re
         let is_record = tx.version >= OUTBOXES && put.key.starts_with(IDEMPOTENCY_PREFIX);
         let (keys, bytes) = counts.kv_counters(is_record);
         (*keys, *bytes) = (*keys + 1, *bytes + size(&put.value));
-        check_growth(tx.namespace(namespace)?, &counts)?;
-        let before = old.as_ref().map_or(0, |old| size(&old.value));
-        quotas::check_bytes(tx.namespace(namespace)?, size(&put.value).saturating_sub(before))?;
+        if writer != (Writer::Join { needs_quota: false }) {
+            check_growth(tx.namespace(namespace)?, &counts)?;
+            let before = old.as_ref().map_or(0, |old| size(&old.value));
+            quotas::check_bytes(tx.namespace(namespace)?, size(&put.value).saturating_sub(before))?;
+        }
         let expires_ms = if put.ttl_ms == 0 { 0 } else { tx.now_ms.saturating_add(put.ttl_ms) };
         if expires_ms != 0 {
             tx.rows.insert(&key::deadline_kv(expires_ms, namespace, name), Bytes::new())?;
         }
         *tx.namespace(namespace)? = counts;
-        let value = Value { version, value: put.value.clone(), expires_ms, is_record };
+        let is_join = writer != Writer::Client;
+        let value = Value { version, value: put.value.clone(), expires_ms, is_record, is_join };
+        for row in joins::index_rows(namespace, name, &value) {
+            tx.rows.insert(&row, Bytes::new())?;
+        }
         let value = value.encode_to_vec().into();
         match tx.version >= BATCHED {
             true => tx.rows.replace(&key, stored.as_deref(), value)?,
@@ -99,6 +126,9 @@ pub(super) fn expire<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<(), Sto
     let old: Value = row::get(&tx.rows, &key)?
         .ok_or_else(|| StoreError(format!("key {name:?} has an expiry but no record")))?;
     uncount(tx.namespace(namespace)?, &name, &old);
+    for row in joins::index_rows(namespace, KvKey::stored(&name)?, &old) {
+        tx.rows.remove(&row, &[])?;
+    }
     tx.rows.remove(&deadline, &[])?;
     tx.rows.delete(&key)?;
     tx.effects.push(changed(namespace, &name));

@@ -126,7 +126,10 @@ pub(super) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> R
     if has(key::transits(id))? {
         return Err(Refusal::InUse { name: name.as_str().into(), what: "messages in transit" }.into());
     }
-    let has_relayed = has(key::of_queue(Table::Relayed, QueueId::shared(id)))?;
+    let has_relayed = has(key::of_queue(Table::Relayed, QueueId::shared(id)))? || has(key::all_passed(id))?;
+    if has(key::avoided(id))? {
+        tx.rows.delete(&key::avoided(id))?;
+    }
     let mut all: Namespaces = row::get(&tx.rows, &key::namespaces())?.unwrap_or_default();
     all.count = all.count.saturating_sub(1);
     bury(tx, &mut all, name, row.ends())?;

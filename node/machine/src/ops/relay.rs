@@ -8,21 +8,24 @@ use quorate_simpoint::{Bug, planted};
 
 use super::append;
 use super::copies::Copies;
-use super::lost_definitions;
 use super::messages::Messages;
-use crate::command::{Cargo, Definition, Parcel, PublishTo, Relay, Transact};
+use super::{joins, lost_definitions, passed};
+use crate::command::{Cargo, Definition, Join, Parcel, PublishTo, Relay, Transact};
 use crate::error::{Done, Stop};
 use crate::exchanges::options::Adapter;
 use crate::message::PRIORITISED;
 use crate::reply::{Refusal, Reply, Span};
 use crate::store::Store;
-use crate::tables::row::{self, Relayed};
+use crate::tables::row::{self, Relayed, Via};
 use crate::tables::{QueueId, key};
-use crate::transit::Placing;
+use crate::transit::{self, Placing};
 use crate::tx::Tx;
+use crate::versions::JOINS;
 use crate::{lookup, outbox};
 
 pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
+    let is_by_name =
+        tx.version >= JOINS && command.cargo() == Cargo::Unplaced && !planted(Bug::MarkerDiesWithQueue);
     let queue = match command.queue.as_str() {
         "" => QueueId::shared(lookup::namespace(&tx.rows, &command.namespace)?),
         name => match lookup::queue(&tx.rows, &command.namespace, name) {
@@ -30,14 +33,14 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
                 let next = command.parcels.last().map_or(0, Parcel::end);
                 return Ok(Reply::Relayed { next, blocked: None, onward: None });
             }
-            // The deletion of their queue would have removed an exchange's copies as well. A missing
-            // namespace proves nothing: a node with an old catalogue sends them to the wrong shard.
-            Err(Stop::Refused(refusal @ Refusal::UnknownQueue(_)))
-                if command.parcels.first().is_some_and(|first| first.is_routed) =>
-            {
-                let routed = command.parcels.iter().take_while(|parcel| parcel.is_routed).count();
-                let blocked = (routed < command.parcels.len()).then(|| Box::new(refusal));
-                return Ok(Reply::Relayed { next: command.parcels[routed - 1].end(), blocked, onward: None });
+            // A missing namespace proves nothing: a node with an old catalogue sends to the wrong shard.
+            Err(Stop::Refused(refusal @ Refusal::UnknownQueue(_))) => {
+                let mut taken = 0;
+                if is_by_name {
+                    taken =
+                        passed::next(&tx.rows, lookup::namespace(&tx.rows, &command.namespace)?, command)?;
+                }
+                return without_queue(command, taken, refusal);
             }
             found => found?,
         },
@@ -56,12 +59,19 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
         }
     }
     let place = key::relayed(queue, command.source, command.cargo());
-    let before: Relayed = row::get(&tx.rows, &place)?.unwrap_or_default();
-    tx.placing = if command.cargo() == Cargo::Unplaced { Placing::Passing } else { Placing::Arrived };
+    let mut before: Relayed = row::get(&tx.rows, &place)?.unwrap_or_default();
+    if is_by_name {
+        before.next = before.next.max(passed::next(&tx.rows, queue.namespace, command)?);
+    }
+    tx.placing = if command.cargo().is_passed_on() { Placing::Passing } else { Placing::Arrived };
     let mut next = if planted(Bug::RelayRepeatStored) { 0 } else { before.next };
     let mut blocked = None;
     for parcel in &command.parcels {
-        match take(tx, (command, queue), parcel, &mut next) {
+        tx.sent.via =
+            transit::is_passing(tx).then_some(Via { source: command.source, number: parcel.number });
+        let taken = take(tx, (command, queue), parcel, &mut next);
+        tx.sent.via = None;
+        match taken {
             Ok(()) if next >= parcel.end() && (next <= before.next || !tx.is_full()) => continue,
             Ok(()) => {}
             Err(Stop::Refused(refusal)) => blocked = Some(Box::new(refusal)),
@@ -69,14 +79,27 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
         }
         break;
     }
+    if is_by_name {
+        passed::advance(tx, queue.namespace, command, next)?;
+        return Ok(Reply::Relayed { next, blocked, onward: None });
+    }
     let is_repeat = command.parcels.first().is_some_and(|first| first.number < before.next);
     // An answer to a definition leads to the next one, which would wait behind this relay.
-    let sent = tx.sent.span.filter(|_| command.cargo() != Cargo::Definitions);
+    let sent = tx.sent.span.filter(|_| command.cargo() != Cargo::Definitions && !transit::is_passing(tx));
     let onward = Span::join(before.onward.filter(|_| is_repeat), sent);
     if next > before.next {
         tx.put_message(&place, &Relayed { next, onward })?;
     }
     Ok(Reply::Relayed { next, blocked, onward })
+}
+
+/// Skips the parcels that a deleted queue had taken, and the copies that an exchange routed to it, which its
+/// deletion would have removed as well. The others wait until the queue exists.
+fn without_queue(command: &Relay, taken: u64, refusal: Refusal) -> Done {
+    let is_gone = |parcel: &&Parcel| parcel.is_routed || parcel.end() <= taken;
+    let Some(last) = command.parcels.iter().take_while(is_gone).last() else { return Err(refusal.into()) };
+    let blocked = command.parcels.iter().any(|parcel| !is_gone(&parcel)).then(|| Box::new(refusal));
+    Ok(Reply::Relayed { next: last.end().max(taken), blocked, onward: None })
 }
 
 /// Stores the messages of a parcel from `next` on, and advances that.
@@ -118,9 +141,13 @@ fn store<S: Store>(
     mut messages: Messages<'_>,
     parcel: &Parcel,
 ) -> Result<(), Stop> {
+    let invalid =
+        |e: prost::DecodeError| Refusal::Invalid { field: "parcels", problem: e.to_string().into() };
+    if command.cargo() == Cargo::Joins {
+        let join = Join::decode(messages.bytes.clone()).map_err(invalid)?;
+        return joins::take_relayed(tx, queue.namespace, &command.namespace, &join);
+    }
     if command.cargo() == Cargo::Definitions {
-        let invalid =
-            |e: prost::DecodeError| Refusal::Invalid { field: "parcels", problem: e.to_string().into() };
         let definition = Definition::decode(messages.bytes.clone()).map_err(invalid)?;
         let partition = (queue.namespace, command.namespace.as_str());
         return tx.whole(|tx| lost_definitions::take(tx, partition, parcel.number, definition));
@@ -132,7 +159,8 @@ fn store<S: Store>(
         let namespace = command.namespace.clone();
         return super::transact(tx, &Transact { namespace, publish, ..Transact::default() }).map(drop);
     }
-    if !messages.forwarded {
+    let is_passed_on = transit::is_passing(tx) && tx.queue(queue)?.partitioning.is_some();
+    if !messages.forwarded && !is_passed_on {
         outbox::check_pressure(tx.queue(queue)?)?;
     }
     if parcel.is_routed {

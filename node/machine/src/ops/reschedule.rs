@@ -22,14 +22,15 @@ pub(crate) fn reschedule<S: Store>(tx: &mut Tx<'_, S>, command: &Reschedule) -> 
         found.iter().try_for_each(|(sub, run)| take_out(tx, *sub, run, position))?;
         return Ok(Reply::Done);
     }
-    move_times(tx, queue, position, command.deliver_at_ms)?;
+    let deliver_at_ms = super::joins::reschedule_timer(tx, queue, position, command.deliver_at_ms)?;
+    move_times(tx, queue, position, deliver_at_ms)?;
     for (sub, run) in found {
         let part = runs::take(tx, sub, &run, position, position + 1)?;
         tx.touch(sub);
-        if command.deliver_at_ms <= tx.now_ms {
+        if deliver_at_ms <= tx.now_ms {
             make_ready(tx, sub, part)?;
         } else {
-            let state = State::Delayed { at_ms: command.deliver_at_ms };
+            let state = State::Delayed { at_ms: deliver_at_ms };
             runs::place(tx, sub, Run { state, ..part })?;
         }
     }

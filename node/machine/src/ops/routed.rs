@@ -12,6 +12,7 @@ use super::{fan_out, split};
 use crate::command::{ExchangeRoute, Parcel, PublishTo, Tolerance, Transact};
 use crate::error::Stop;
 use crate::exchanges::options::Adapter;
+use crate::exchanges::stopped::Missed;
 use crate::exchanges::walk::{Targets, Walk};
 use crate::limits::{FAN_OUT_PENDING_MAX, ROUTED_COPIES_MAX};
 use crate::names::Name;
@@ -52,7 +53,8 @@ pub(super) fn publish<S: Store>(
     let targets = batch.route(tx, bounds, command.tolerance())?;
     let mut queues: BTreeMap<&(String, QueueId), Vec<u32>> = BTreeMap::new();
     for (at, targets) in (0..).zip(&targets) {
-        done.unroutable.extend(targets.is_empty().then_some(before + at));
+        let is_rejected = batch.rejected.as_ref().is_some_and(|rejected| rejected.contains(&at));
+        done.unroutable.extend((targets.is_empty() && !is_rejected).then_some(before + at));
         targets.iter().for_each(|target| queues.entry(target).or_default().push(at));
     }
     // Partitioned queues go first and are never deferred: the reply has to name what is in transit.
@@ -145,6 +147,15 @@ impl Batch {
         for message in self.copies.messages() {
             targets.push(walk.targets(tx, message)?);
             delays.push(walk.delay_ms(message));
+        }
+        if let Some(mut missed) = Missed::after(tx, self.namespace, &walk) {
+            for ((at, message), reached) in (0..).zip(self.copies.messages()).zip(&targets) {
+                match (missed.queue(tx, message, reached)?, &mut self.rejected) {
+                    (Some(_), Some(rejected)) => drop(rejected.insert(at)),
+                    (Some(queue), None) => return Err(Refusal::Stopped(queue).into()),
+                    (None, _) => {}
+                }
+            }
         }
         let count: u64 = targets.iter().map(|queues| queues.len() as u64).sum();
         if tx.version >= OUTBOXES {

@@ -7,8 +7,8 @@ use prost::Message as _;
 use quorate_terms::partitions;
 use quorate_terms::routing::EXCHANGES;
 
-use super::append;
 use super::messages::Messages;
+use super::{append, rotation};
 use crate::command::{Cargo, Condition, IDEMPOTENCY_PREFIX, Parcel, PublishTo, Transact};
 use crate::error::Stop;
 use crate::message::{ASSIGNED, IDENTIFIED, KEYED, Message};
@@ -20,6 +20,7 @@ use crate::tables::QueueId;
 use crate::tables::row::{Partitioning, StoredParcel, Transit};
 use crate::transit::{self, Placing};
 use crate::tx::Tx;
+use crate::versions::JOINS;
 use crate::{lookup, quotas, routes, shared};
 
 /// A batch that does not simply stay in this partition.
@@ -29,19 +30,25 @@ pub(super) struct Split {
     /// Those that stay.
     pub(super) local: Parcel,
     foreign: Vec<(Transit, Parcel)>,
-    is_rotated: bool,
+    /// The partition of the messages that got theirs by rotation.
+    pub(super) rotated: Option<u32>,
 }
 
-/// The partition of each message, and whether some got theirs by rotation.
-type Homes = (Vec<u32>, bool);
+/// Where the messages of a batch go.
+pub(super) struct Homes {
+    /// The partition of each.
+    pub(super) each: Vec<u32>,
+    rotated: Option<u32>,
+}
 
 /// The partitions of the messages, unless all stay. The entry has to have read the queue.
 pub(super) fn homes<S: Store>(
     tx: &Tx<'_, S>,
     queue: QueueId,
     messages: Messages<'_>,
-) -> Result<Option<Homes>, Refusal> {
-    let Some(Partitioning { count, own, turn, .. }) =
+    is_own_full: bool,
+) -> Result<Option<Homes>, Stop> {
+    let Some(row @ Partitioning { count, own, .. }) =
         tx.loaded_queue(queue).and_then(|row| row.partitioning.as_ref())
     else {
         return Ok(None);
@@ -52,20 +59,23 @@ pub(super) fn homes<S: Store>(
     {
         return Ok(None);
     }
-    let (mut homes, mut is_rotated) = (Vec::with_capacity(messages.lengths.len()), false);
+    let mut homes = Homes { each: Vec::with_capacity(messages.lengths.len()), rotated: None };
     for message in messages.heads() {
         let home = match message.partition {
             Some(given) if given >= *count && !messages.is_copy && tx.placing != Placing::Passing => {
                 let problem = Problem::NotWithin { found: given.into(), min: 0, max: u64::from(count - 1) };
-                return Err(Refusal::Invalid { field: "partition", problem });
+                return Err(Refusal::Invalid { field: "partition", problem }.into());
             }
             Some(given) => Some(given % count),
             None => partitions::of_message(&message.key, &message.id, *count),
         };
-        is_rotated |= rotates && home.is_none();
-        homes.push(home.unwrap_or(if rotates { turn % count } else { *own }));
+        if rotates && home.is_none() && homes.rotated.is_none() {
+            homes.rotated = Some(rotation::choose(tx, queue, row, is_own_full)?);
+        }
+        homes.each.push(home.or(homes.rotated).unwrap_or(*own));
     }
-    Ok((is_rotated || homes.iter().any(|home| home != own)).then_some((homes, is_rotated)))
+    let all_stay = homes.rotated.is_none() && homes.each.iter().all(|home| home == own);
+    Ok((!all_stay || transit::is_passing(tx)).then_some(homes))
 }
 
 /// Checks that the outboxes have room for what leaves.
@@ -73,23 +83,27 @@ pub(super) fn plan<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     messages: Messages<'_>,
+    is_own_full: bool,
 ) -> Result<Option<Split>, Stop> {
-    let Some((homes, is_rotated)) = homes(tx, queue, messages)? else { return Ok(None) };
+    let Some(Homes { each: homes, rotated }) = homes(tx, queue, messages, is_own_full)? else {
+        return Ok(None);
+    };
     let Partitioning { namespace, name, own, .. } = tx.queue(queue)?.partitioning.clone().unwrap_or_default();
     let mut numbers = BTreeMap::<u32, Vec<usize>>::new();
     homes.iter().enumerate().for_each(|(at, home)| numbers.entry(*home).or_default().push(at));
     let offsets = messages.offsets();
-    let stays = homes.iter().map(|home| *home == own).collect();
-    let mut split = Split { stays, local: Parcel::default(), foreign: Vec::new(), is_rotated };
+    let staying = (!transit::is_passing(tx)).then_some(own);
+    let stays = homes.iter().map(|home| Some(*home) == staying).collect();
+    let mut split = Split { stays, local: Parcel::default(), foreign: Vec::new(), rotated };
     // Outboxes hold plain messages.
-    let stays_whole = numbers.keys().eq([&own]);
+    let stays_whole = numbers.keys().eq(&staying);
     let bytes = &if stays_whole { messages.bytes.clone() } else { messages.plain(tx)? };
     for (target, some) in numbers {
         let mut parcel = parcel_of(Messages { bytes, ..messages });
         if some.len() < homes.len() {
             (parcel.lengths, parcel.messages, parcel.attributes) = messages.some(bytes, &some, &offsets);
         }
-        if target == own {
+        if Some(target) == staying {
             split.local = parcel;
             continue;
         }
@@ -138,8 +152,8 @@ impl Split {
         for (to, parcel) in self.foreign {
             transit::push(tx, queue.namespace, to, StoredParcel { parcel, ..StoredParcel::default() })?;
         }
-        if let Some(row) = tx.queue(queue)?.partitioning.as_mut().filter(|_| self.is_rotated) {
-            row.turn = (row.turn + 1) % row.count;
+        if let Some((row, rotated)) = tx.queue(queue)?.partitioning.as_mut().zip(self.rotated) {
+            row.turn = (rotated + 1) % row.count;
         }
         let each = |run: &PositionRun| {
             let PositionRun { first_position, count, duplicate } = *run;
@@ -226,7 +240,7 @@ pub(super) fn routed_to<S: Store>(
     owners: &mut Owners,
 ) -> Result<BTreeMap<String, Option<QueueId>>, Stop> {
     if command.routes.is_empty() {
-        let found = routes::find(&tx.rows, id, subject, owners)?;
+        let found = routes::find(&tx.rows, id, subject, owners)?.unless_stopped(tx.version >= JOINS)?;
         return Ok(found.into_iter().map(|(name, queue)| (name, Some(queue))).collect());
     }
     let names = command.routes.iter().find(|route| route.subject == subject).map_or(&[][..], |it| &it.queues);

@@ -15,7 +15,7 @@ use super::bounds::Bounds;
 use super::messages::Messages;
 use super::producer_session::current_in;
 use super::ranges::Range;
-use super::{cancel, put, require, settle, split};
+use super::{cancel, joins, put, require, settle, split};
 use crate::command::{Outcome, PublishTo, Report, SettleLease, TakeParked, Transact};
 use crate::error::{Done, Stop};
 use crate::limits::{ENTRY_ROWS, TRANSACTIONS_UNACKED_MAX};
@@ -67,6 +67,10 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
         }
         for put in &command.put {
             done.versions.push(put::put(tx, namespace, put)?);
+            bounds.check(tx)?;
+        }
+        for index in 0..command.joins.len() {
+            joins::apply(tx, namespace, command, index, &mut done)?;
             bounds.check(tx)?;
         }
         Ok(Transacted { transit: tx.sent.span, ..done })

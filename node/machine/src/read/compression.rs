@@ -46,7 +46,13 @@ fn find(
             return Some(routes.into_iter().map(|route| route.queue).collect());
         }
         let id = lookup::namespace(store, namespace).ok()?;
-        Some(routes::find(store, id, &message.subject, &mut Owners::default()).ok()?.into_keys().collect())
+        Some(
+            routes::find(store, id, &message.subject, &mut Owners::default())
+                .ok()?
+                .queues
+                .into_keys()
+                .collect(),
+        )
     };
     let first = targets(messages.get(..*lengths.first()? as usize)?)?;
     let last = targets(&messages[messages.len().checked_sub(*lengths.last()? as usize)?..])?;

@@ -18,6 +18,28 @@ const LOOKED_AT: usize = 100;
 /// One reason. Times are replicated times in milliseconds; a consumer is told by its name for people.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
+    /// A fan-in for this queue waits for children.
+    FanIn {
+        /// Its name.
+        name: String,
+        /// The children that are done.
+        done: u32,
+        /// All its children.
+        of: u32,
+        /// The first that are not done.
+        missing: Vec<u32>,
+        /// When it times out; 0: never.
+        until_ms: u64,
+    },
+    /// Steps of fan-ins or events from other partitions did not fit their records.
+    StepRejected {
+        /// The key of the last one's record.
+        name: String,
+        /// Why that one did not fit.
+        reason: String,
+        /// How many of the recent rejections concern this queue.
+        steps: u64,
+    },
     /// The subscription is paused.
     Paused {
         /// Since when.
@@ -168,6 +190,7 @@ pub fn explain(
     }
     consumers(store, id, &sub, &mut found)?;
     found.extend(super::limited::obstacles(store, (id, &sub), stat.ready)?);
+    found.extend(super::joins::obstacles(store, id.queue.namespace, queue)?);
     if stat.length == 0 && stat.unseen == 0 {
         found.push(Obstacle::Empty);
     }

@@ -9,6 +9,7 @@ mod differences;
 mod error;
 mod explain;
 mod held;
+mod joins;
 mod kv;
 mod leases;
 mod limited;
@@ -16,6 +17,7 @@ mod log;
 mod messages;
 mod namespaces;
 mod numbers;
+mod onward;
 mod peek;
 mod producers;
 mod queues;
@@ -38,6 +40,7 @@ pub use differences::differences;
 pub use error::ReadError;
 pub use explain::{Obstacle, explain};
 pub use held::{Held, held, holder};
+pub use joins::{check_join, join_home};
 pub use kv::{KvEntry, kv, kv_keys};
 pub use leases::{Leased, lease_messages, lease_part};
 pub use log::{
@@ -46,6 +49,7 @@ pub use log::{
 pub use messages::{Page, Stored, messages};
 pub use namespaces::{NamespaceInfo, namespace, namespaces};
 pub use numbers::numbers_after_loss;
+pub use onward::{Onward, avoided, onward, parcel_numbers};
 pub use peek::{Peeked, State, peek, peek_where};
 pub use producers::{ProducerInfo, producers, receipt};
 pub use queues::{QueueInfo, SubInfo, queue, queue_names, queues, subs};
@@ -58,7 +62,8 @@ pub use topology::{
 };
 pub use trace::{Trace, TraceEvent, trace};
 pub use transit::{
-    Outbound, Waiting, check_target, defining, in_transit, outboxes, partitions, relay, routed_to, waiting,
+    Outbound, Waiting, awaited_queue, check_target, defining, has_outbox, in_transit, outboxes, partitions,
+    relay, routed_to, waiting, waiting_from,
 };
 pub use users::{UserInfo, revision_of, user, user_by_id, users};
 pub use warnings::{Warning, forwarded_from, warnings};

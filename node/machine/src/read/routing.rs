@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::error::ReadError;
 use crate::command::ExchangeRoute;
 use crate::exchanges::options::Adapter;
+use crate::exchanges::stopped::Missed;
 use crate::exchanges::walk::Walk;
 use crate::limits::{PARTITION_FAN_OUT_MAX, ROUTED_COPIES_MAX, ROUTING_ROWS_MAX};
 use crate::lookup;
@@ -14,7 +15,7 @@ use crate::message::Message;
 use crate::reply::Refusal;
 use crate::store::{Read, Store, StoreError};
 use crate::tx::Tx;
-use crate::versions::OUTBOXES;
+use crate::versions::{self, OUTBOXES};
 use crate::work::Budget;
 
 /// Where messages go.
@@ -28,9 +29,10 @@ pub struct Routing {
 
 /// Routes messages, and refuses one that a queue would never take.
 pub fn routing(store: &impl Read, namespace: &str, messages: &[Message]) -> Result<Routing, ReadError> {
+    let version = versions::active(store)?.max(OUTBOXES);
     let (namespace, mut store) = (lookup::namespace(store, namespace)?, ReadOnly(store));
     let mut tx = Tx::begin(&mut store, 0, Budget { rows_max: ROUTING_ROWS_MAX })?;
-    tx.version = OUTBOXES;
+    tx.version = version;
     let (mut walk, mut delays_ms) = (Walk::new(&tx, namespace), Vec::new());
     let (mut queues, mut copies) = (BTreeMap::<(String, u64), Vec<u32>>::new(), 0);
     for (nth, message) in messages.iter().enumerate() {
@@ -53,6 +55,13 @@ pub fn routing(store: &impl Read, namespace: &str, messages: &[Message]) -> Resu
             }
         }
         delays_ms.push(walk.delay_ms(message).unwrap_or(0));
+    }
+    if let Some(mut missed) = Missed::after(&tx, namespace, &walk) {
+        for message in messages {
+            if let Some(queue) = missed.queue(&tx, message, &walk.targets(&tx, message)?)? {
+                return Err(Refusal::Stopped(queue).into());
+            }
+        }
     }
     let routes = queues.into_iter().map(|((queue, id), numbers)| ExchangeRoute { queue, numbers, id });
     Ok(Routing { routes: routes.collect(), delays_ms })

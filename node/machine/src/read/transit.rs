@@ -14,6 +14,7 @@ use crate::reply::{Problem, Refusal, Span};
 use crate::store::{Read, StoreError};
 use crate::tables::row::{self, StoredParcel, Transit};
 use crate::tables::{Key, QueueId, Table, key};
+use crate::versions::{self, JOINS};
 use crate::{lookup, routes, shared};
 
 /// An outbox to other partitions.
@@ -61,8 +62,18 @@ pub fn outboxes(store: &impl Read, namespace: Option<&str>) -> Result<Vec<Outbou
     Ok(found)
 }
 
+/// Whether an outbox has parcels.
+pub fn has_outbox(store: &impl Read, outbox: &[u8]) -> Result<bool, StoreError> {
+    Ok(store.get(outbox)?.is_some())
+}
+
 /// The oldest parcels of an outbox: as many as one relay takes, or all definitions.
 pub fn waiting(store: &impl Read, outbox: &[u8]) -> Result<Vec<Waiting>, StoreError> {
+    waiting_from(store, outbox, 0)
+}
+
+/// The same without the parcels that begin below `first`.
+pub fn waiting_from(store: &impl Read, outbox: &[u8], first: u64) -> Result<Vec<Waiting>, StoreError> {
     let place = Key::read(outbox)?;
     let Some(row) = row::get::<Transit>(store, &place)? else { return Ok(Vec::new()) };
     let queue = QueueId { namespace: key::namespace_of_transit(&place)?, queue: row.queue_id };
@@ -70,7 +81,8 @@ pub fn waiting(store: &impl Read, outbox: &[u8]) -> Result<Vec<Waiting>, StoreEr
     let is_defining = row.cargo() == Cargo::Definitions;
     let most = if is_defining { DEFINITIONS_IN_TRANSIT_MAX as usize } else { RELAY_PARCELS_MAX };
     let all = key::transit_orders(&place);
-    let (mut from, mut found) = (all.clone(), Vec::new());
+    let mut from = key::transit_order(&place, first);
+    let mut found = Vec::new();
     while found.len() < most
         && let Some((order, _)) = store.first(&from, &all.end())?
     {
@@ -113,7 +125,13 @@ pub fn relay(
         parcels.push(Parcel { messages, origin, defined, ..stored.parcel });
     }
     let (source, cargo, queue) = (outbox.source, outbox.cargo.into(), outbox.queue.clone());
-    Ok(Relay { namespace: bind(&outbox.namespace, target), source, cargo, queue, parcels })
+    let floor = if outbox.cargo == Cargo::Unplaced { oldest_parcel(store)? } else { 0 };
+    Ok(Relay { namespace: bind(&outbox.namespace, target), source, cargo, queue, parcels, floor })
+}
+
+fn oldest_parcel(store: &impl Read) -> Result<u64, StoreError> {
+    let all = key::all(Table::Parcel);
+    store.first(&all, &all.end())?.map_or(Ok(0), |(place, _)| key::last_u64(&place))
 }
 
 /// Whether some of these messages have not arrived yet. Returns the outbox of the first.
@@ -138,7 +156,7 @@ pub fn partitions(store: &impl Read, namespace: &str, queue: &str) -> Result<u32
 /// The queues that a subject is routed to.
 pub fn routed_to(store: &impl Read, namespace: &str, subject: &str) -> Result<Vec<String>, ReadError> {
     let found = routes::find(store, lookup::namespace(store, namespace)?, subject, &mut Default::default())?;
-    Ok(found.into_keys().collect())
+    Ok(found.unless_stopped(versions::active(store)? >= JOINS)?.into_keys().collect())
 }
 
 /// Refuses a message for which this partition has no queue, or which its queue does not take.
@@ -161,4 +179,10 @@ pub fn check_target(
     } else {
         Ok(())
     }
+}
+
+/// A queue whose messages wait in a partition until partition 0 takes them.
+pub fn awaited_queue(store: &impl Read, namespace: &str) -> Result<Option<String>, ReadError> {
+    let mut all = outboxes(store, Some(namespace))?.into_iter();
+    Ok(all.find(|outbox| outbox.cargo == Cargo::Unplaced).map(|outbox| outbox.queue))
 }

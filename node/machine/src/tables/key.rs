@@ -2,6 +2,7 @@
 
 mod catalogue;
 mod deadline;
+mod join;
 mod log;
 mod options;
 mod outbox;
@@ -19,6 +20,7 @@ use crate::store::StoreError;
 
 pub(crate) use catalogue::*;
 pub(crate) use deadline::*;
+pub(crate) use join::*;
 pub(crate) use log::*;
 pub(crate) use options::*;
 pub(crate) use outbox::*;

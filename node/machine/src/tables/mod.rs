@@ -232,4 +232,15 @@ pub enum Table {
     /// What log queues know besides, and the producers of `Append` in any queue. Key: namespace, queue, kind
     /// (1 byte), and more as `key::LogRow` describes.
     Log = 67,
+    /// How far partition 0 has taken the unplaced messages of another. Key: namespace, source partition
+    /// (u32), hash of the queue's name (u128). Value: the next number (u64). Without the hash, the value is
+    /// the source's `Relay::floor`, which stands for all rows at or below it.
+    Passed = 68,
+    /// The parcels that this partition made of relayed ones. Key: namespace, source partition (u32), the
+    /// source's number (u64), the own number (u64). No value.
+    Onward = 69,
+    /// Incomplete fan-ins. Key: namespace, hash of the name of their queue (u64), their KV key. No value.
+    OpenFanIn = 70,
+    /// Key: namespace. Value: `command::AvoidPartitions`. Absent while it lists none.
+    Avoided = 71,
 }

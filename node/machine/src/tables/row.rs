@@ -22,7 +22,7 @@ pub use super::sub::Counts;
 pub(crate) use super::sub::Sub;
 pub(crate) use super::topology::{Options, OwnedBinding, OwnedExchange};
 pub(crate) use super::trace::{Event, Traced};
-pub(crate) use super::transit::{Partitioning, Relayed, StoredParcel, Transit};
+pub(crate) use super::transit::{Partitioning, Relayed, StoredParcel, Transit, Via};
 pub(crate) use super::user::{Access, Caller, Heir, Owner, User};
 
 /// See [`super::Table::Meta`]: the next id of each kind. Zero means that none was given out yet.
@@ -85,6 +85,9 @@ pub(crate) struct Value {
     /// It records an idempotency key, and counts against their quota instead of that of the KV.
     #[prost(bool, tag = "4")]
     pub is_record: bool,
+    /// The state machine wrote it for a join. Only such a record has index rows, and can publish by itself.
+    #[prost(bool, tag = "5")]
+    pub is_join: bool,
 }
 
 /// See [`super::Table::Queue`].

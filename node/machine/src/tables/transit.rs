@@ -54,6 +54,9 @@ pub(crate) struct Transit {
     pub messages: u64,
     #[prost(uint64, tag = "8")]
     pub bytes: u64,
+    /// When it was created or last trimmed; 0 before version 7.
+    #[prost(uint64, tag = "9")]
+    pub progress_ms: u64,
 }
 
 /// See [`super::Table::Parcel`].
@@ -75,6 +78,18 @@ pub(crate) struct StoredParcel {
     /// Of a definition: its queue.
     #[prost(string, tag = "5")]
     pub queue: String,
+    /// The relayed parcel that it was made of. Since version 7.
+    #[prost(message, optional, tag = "6")]
+    pub via: Option<Via>,
+}
+
+/// A parcel of another partition. See [`super::Table::Onward`].
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct Via {
+    #[prost(uint32, tag = "1")]
+    pub source: u32,
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
 }
 
 /// How far a partition has taken one outbox of another. See [`super::Table::Relayed`].
@@ -83,7 +98,7 @@ pub(crate) struct Relayed {
     /// It has everything below this number.
     #[prost(uint64, tag = "1")]
     pub next: u64,
-    /// What it passed on of the parcels that the source may send again.
+    /// Before version 7: what it passed on of the parcels that the source may send again.
     #[prost(message, optional, tag = "2")]
     pub onward: Option<Span>,
 }

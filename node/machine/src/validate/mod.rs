@@ -7,6 +7,7 @@
 mod catalogue;
 mod content;
 mod field;
+mod join;
 mod log;
 mod messages;
 mod partition;
@@ -19,9 +20,10 @@ pub(crate) use catalogue::{close_placement, layout, place_namespace, sync_catalo
 pub use content::admit;
 pub(crate) use content::deliver_at;
 pub(crate) use field::{queue, sub};
+pub(crate) use join::join;
 pub(crate) use log::{append, create_log, mark, update_log};
 pub(crate) use messages::{publish, settle};
-pub(crate) use partition::{partition_queue, relay, trim_relayed};
+pub(crate) use partition::{avoid_partitions, partition_queue, relay, trim_relayed};
 pub(crate) use sub_options::set_sub_options;
 pub(crate) use topology::{bind, declare_exchange, declare_queue};
 pub(crate) use transact::transact;

@@ -4,7 +4,7 @@ use quorate_terms::partitions::{PARTITIONS_MAX, split};
 use quorate_terms::routing::EXCHANGES;
 
 use super::field::{at_most, invalid, known, namespace, queue};
-use crate::command::{Cargo, PartitionQueue, Relay, TrimRelayed};
+use crate::command::{AvoidPartitions, Cargo, PartitionQueue, Relay, TrimRelayed};
 use crate::limits::{PUBLISH_MESSAGES_MAX, RELAY_PARCELS_MAX};
 use crate::reply::{Problem, Refusal};
 
@@ -25,6 +25,7 @@ pub(crate) fn relay(command: &Relay) -> Result<(), Refusal> {
     let is_fit = match (command.cargo(), split(&command.namespace).1) {
         (Cargo::Placed, Some(_)) => !["", EXCHANGES].contains(&command.queue.as_str()),
         (Cargo::Unplaced, Some(0)) => true,
+        (Cargo::Joins, Some(_)) => command.queue.is_empty(),
         (Cargo::Definitions, Some(target)) => {
             command.queue.is_empty() && (target == 0) != (command.source == 0)
         }
@@ -48,4 +49,13 @@ pub(crate) fn relay(command: &Relay) -> Result<(), Refusal> {
 
 pub(crate) fn trim_relayed(command: &TrimRelayed) -> Result<(), Refusal> {
     at_most("numbers", command.numbers.len() as u64, RELAY_PARCELS_MAX as u64, "parcels")
+}
+
+pub(crate) fn avoid_partitions(command: &AvoidPartitions) -> Result<(), Refusal> {
+    namespace(&command.namespace)?;
+    let ascend = command.partitions.is_sorted_by(|one, next| one < next);
+    if !ascend || command.partitions.last().is_some_and(|last| *last >= PARTITIONS_MAX) {
+        return invalid("partitions", "must ascend, and be possible partitions");
+    }
+    Ok(())
 }

@@ -56,6 +56,7 @@ pub(crate) fn transact(command: &Transact) -> Result<(), Refusal> {
         }
     }
     command.put.iter().try_for_each(put)?;
+    command.joins.iter().try_for_each(super::join)?;
     reports(command)
 }
 
@@ -84,9 +85,10 @@ fn reports(Transact { reports, settle, .. }: &Transact) -> Result<(), Refusal> {
 
 /// Whether it is of a size that can be carried out.
 fn counts(command: &Transact) -> Result<(), Refusal> {
-    let Transact { require, settle, cancel, take_parked, publish, put, .. } = command;
+    let Transact { require, settle, cancel, take_parked, publish, put, joins, .. } = command;
     let messages = publish.iter().map(|publish| publish.lengths.len() as u64).sum();
-    let bytes = publish.iter().map(|publish| crate::compression::plain_bytes(&publish.messages) as u64).sum();
+    let batches = publish.iter().map(|publish| crate::compression::plain_bytes(&publish.messages));
+    let bytes = batches.chain(joins.iter().map(|join| join.message.len())).sum::<usize>() as u64;
     let parts = TRANSACTION_PARTS_MAX as u64;
     at_most("require", require.len() as u64, parts, "preconditions in a transaction")?;
     let held = require.iter().map(|require| match &require.condition {
@@ -101,8 +103,9 @@ fn counts(command: &Transact) -> Result<(), Refusal> {
     at_most("publish", messages, TRANSACTION_MESSAGES_MAX as u64, "messages in a transaction")?;
     at_most("publish", bytes, PUBLISH_BYTES_MAX as u64, "bytes in a transaction")?;
     at_most("put", put.len() as u64, parts, "keys in a transaction")?;
+    at_most("joins", joins.len() as u64, parts, "steps of fan-ins and events in a transaction")?;
     let changes = settle.len() + cancel.len() + take_parked.len() + publish.len() + put.len();
-    if require.len() + changes == 0 {
+    if require.len() + changes + joins.len() == 0 {
         return invalid("transaction", "must not be empty");
     }
     Ok(())

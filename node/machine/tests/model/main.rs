@@ -450,8 +450,17 @@ fn generated_command_sequences_cover_every_listed_edge_case() {
         .collect();
     assert!(rare.is_empty(), "{rare:?} of {tally:#?}");
     // `suite/partitions/` and `suite/logs/` draw these for their own models.
-    let elsewhere =
-        ["PartitionQueue", "Relay", "TrimRelayed", "CreateLog", "UpdateLog", "Append", "Mark", "TrimLog"];
+    let elsewhere = [
+        "PartitionQueue",
+        "Relay",
+        "TrimRelayed",
+        "AvoidPartitions",
+        "CreateLog",
+        "UpdateLog",
+        "Append",
+        "Mark",
+        "TrimLog",
+    ];
     // These need a cluster of several states, which `suite/catalogue.rs` compares with the model.
     let catalogue = ["PutLayout", "PlaceNamespace", "ClosePlacement", "SyncCatalogue"];
     let is_drawn =

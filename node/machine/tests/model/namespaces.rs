@@ -82,6 +82,7 @@ pub fn placed(mut op: Op) -> Op {
         | Op::PartitionQueue(_)
         | Op::Relay(_)
         | Op::TrimRelayed(_)
+        | Op::AvoidPartitions(_)
         | Op::CreateLog(_)
         | Op::UpdateLog(_)
         | Op::Append(_)

@@ -249,7 +249,8 @@ fn kafka_style_log_operations_stay_within_the_row_access_limit_per_raft_entry() 
 }
 
 /// These change a few rows of their own, whatever the queues hold. What follows from them is left to ticks.
-const FEW_ROWS: [&str; 18] = [
+const FEW_ROWS: [&str; 19] = [
+    "AvoidPartitions",
     "PutLayout",
     "PlaceNamespace",
     "ClosePlacement",

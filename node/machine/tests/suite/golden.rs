@@ -123,6 +123,7 @@ fn entries(version: u32) -> Vec<Bytes> {
     entries.extend((version >= 3).then(|| crate::batched::everything_new(version)));
     entries.extend((version >= 5).then(|| encode((1_020, crate::exchanges::everything_new()))));
     entries.extend(entries_of_version_6().filter(|_| version >= 6).map(|ops| encode((1_021, ops))));
+    entries.extend((version >= 7).then(|| encode((1_022, crate::partitions::joins::everything_new()))));
     entries
 }
 
@@ -423,12 +424,8 @@ fn entries_and_resulting_rows_match_the_golden_files() {
             store.rows().map(|(key, value)| format!("{} {}\n", hex(key), hex(value))).collect();
         assert_eq!(golden(&format!("v{version}.rows"), &rows), rows);
         let tables: std::collections::BTreeSet<u8> = store.rows().map(|(key, _)| key[0]).collect();
-        assert_eq!(
-            tables,
-            (1..=43 + u8::from(version >= 2) + 4 * u8::from(version >= 5) + 19 * u8::from(version >= 6))
-                .collect(),
-            "a row in every table"
-        );
+        let last_table = [43, 44, 44, 44, 48, 67, 71][version as usize - 1];
+        assert_eq!(tables, (1..=last_table).collect(), "a row in every table");
         assert_ne!(read::digest(&store).expect("memory works"), [0; 16]);
     }
 }

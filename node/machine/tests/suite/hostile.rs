@@ -142,6 +142,7 @@ fn newer() -> Vec<Op> {
         statuses,
         crate::exchanges::everything_new(),
         partitions::everything_new(),
+        partitions::joins::everything_new(),
         crate::logs::everything_new(),
     ]
     .concat()

@@ -5,11 +5,11 @@ use prost::Message as _;
 use quorate_machine::command::{
     Attach, Bind, Binding, CreateQueue, DeadLetter, DeclareExchange, DeclareQueue, DeleteQueue, Detach,
     Exchange, Forward, Grant, Label, OnFull, Op, Permission, Publish, Purge, PutUser, QueueOptions,
-    QueueSettings, ReadyLimit, RemoveQueue, UpdateQueue, UpdateSub, User,
+    QueueSettings, ReadyLimit, RemoveQueue, Tolerance, Transact, UpdateQueue, UpdateSub, User,
 };
 use quorate_machine::message::{Header, Message};
 use quorate_machine::read::{self, Stat, Warning};
-use quorate_machine::reply::Refusal;
+use quorate_machine::reply::{Refusal, Reply};
 use quorate_machine::tables::{Blocked, Table};
 
 use crate::both::Both;
@@ -256,7 +256,7 @@ fn admin_who_deletes_a_user_becomes_the_owner_of_that_users_bindings() {
 }
 
 #[test]
-fn binding_stops_routing_when_its_owner_loses_permission_on_the_target_queue() {
+fn publish_is_refused_while_a_binding_is_stopped_because_its_owner_lost_permission() {
     let grant = |pattern: &str, permission: Permission| Grant {
         namespace: "default".into(),
         resource: 0,
@@ -274,8 +274,17 @@ fn binding_stops_routing_when_its_owner_loses_permission_on_the_target_queue() {
     both.run_as("ops", bind("amq.fanout", "pay", ""));
     both.run(send("amq.fanout", &["a"]));
     both.run(both.put_user("ops", Some(vec![grant("*", Permission::Consume)])));
-    both.run(send("amq.fanout", &["b"]));
-    assert_eq!(both.bodies("pay"), "a");
+    assert_eq!(both.try_run(send("amq.fanout", &["b"])), Err(Refusal::Stopped("pay".into())));
+    both.run(target("other", 9));
+    both.run(bind("amq.fanout", "other", ""));
+    assert_eq!(both.try_run(send("amq.fanout", &["c"])), Err(Refusal::Stopped("pay".into())));
+    assert_eq!([both.bodies("pay"), both.bodies("other")], ["a", ""]);
+
+    let Op::Transact(strict) = send("amq.fanout", &["d"]) else { panic!("a publish is a transaction") };
+    let tolerant = Transact { tolerance: Tolerance::Rejected.into(), ..strict };
+    let Ok(Reply::Transacted(done)) = both.try_run(Op::from(tolerant)) else { panic!("it commits") };
+    assert_eq!(done.rejected, [0]);
+    assert_eq!([both.bodies("pay"), both.bodies("other")], ["a", "d"]);
 }
 
 #[test]

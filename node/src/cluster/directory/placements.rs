@@ -8,7 +8,7 @@ use futures::stream::BoxStream;
 use quorate_machine::command::{ClosePlacement, Floor, Layout, Op, Placement, ShardEntry};
 use quorate_machine::read::{self, ReadError};
 use quorate_machine::store::Read;
-use quorate_raft::directory::{NamespaceUsage, RelayResponse};
+use quorate_raft::directory::{NamespaceUsage, RelayRequest, RelayResponse};
 use tokio::time::timeout;
 
 use super::edit::propose;
@@ -112,10 +112,11 @@ impl Directory {
     }
 
     /// Hands an encoded relay command to a shard's leader, which is another node.
-    pub async fn relay(&self, id: ShardId, command: Bytes, is_probe: bool) -> Result<RelayResponse, String> {
+    pub async fn relay(&self, id: ShardId, request: RelayRequest) -> Result<RelayResponse, String> {
         let leader = self.find_host(id).await.filter(|host| host.leads);
         let leader = leader.ok_or_else(|| format!("shard {id} has no leader"))?;
-        self.0.relay_links.relay(&leader.peer_addr, self.cluster_id(), (command, is_probe)).await
+        let request = RelayRequest { cluster_id: self.cluster_id(), ..request };
+        self.0.relay_links.relay(&leader.peer_addr, request).await
     }
 }
 
@@ -134,6 +135,7 @@ fn usage_of(state: &impl Read, name: &str) -> Result<NamespaceUsage, ReadError> 
             idempotency_keys: info.idempotency_keys,
             bytes: info.bytes,
             in_transit: read::outboxes(state, Some(name))?.iter().map(|outbox| outbox.messages).sum(),
+            awaited_queue: read::awaited_queue(state, name)?.unwrap_or_default(),
             ..known
         }),
         Err(ReadError::Refused(_)) => {

@@ -9,6 +9,7 @@ use quorate_proto::peer::v1 as wire;
 use quorate_proto::peer::v1::directory_server::{Directory as Rpc, DirectoryServer};
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::service::Purpose;
 use crate::service::Service;
 use crate::service::describe::Describe as _;
 use crate::service::layout::Directory;
@@ -94,11 +95,12 @@ impl Rpc for Api {
         &self,
         request: Request<wire::RelayRequest>,
     ) -> Result<Response<wire::RelayResponse>, Status> {
-        let wire::RelayRequest { cluster_id, command, is_probe } = request.into_inner();
+        let wire::RelayRequest { cluster_id, command, is_probe, taken } = request.into_inner();
         self.directory(&cluster_id)?;
         let command = Relay::decode(command).map_err(|e| Status::invalid_argument(e.to_string()))?;
         let stopping = self.0.until_stopping();
-        let answer = stopping.run_until_cancelled(self.0.take_relay(command, is_probe)).await;
+        let answer =
+            stopping.run_until_cancelled(self.0.answer_relay(command, Purpose::of(is_probe, taken))).await;
         let answer = answer.ok_or_else(|| Status::unavailable("this node is stopping"))?;
         answer.map(Response::new).map_err(|e| Status::failed_precondition(e.describe().message))
     }

@@ -234,6 +234,8 @@ mod tests {
             Refusal::QueueFull { what: "bytes", holds: 1, more: 2, limit: 3 },
             Refusal::LagReached { subscription: name(), holds: 1, more: 2, limit: 3 },
             Refusal::CopiesPending { messages: 1, bytes: 2 },
+            Refusal::Stopped(name()),
+            Refusal::AwaitsQueue(name()),
             Refusal::Unroutable(name()),
             Refusal::PreconditionFailed { part: Part::Require, nth: 1, found: Found::Tail(2) },
             Refusal::LimitReached { what: "queues", limit: 1 },

@@ -208,6 +208,12 @@ fn obstacle_out(obstacle: Obstacle) -> v1::Obstacle {
         Obstacle::ConcurrencyLimit { header, tenant, limit, messages } => {
             v1::Obstacle { header, key: tenant, limit, ..of(Kind::ConcurrencyLimit, messages) }
         }
+        Obstacle::FanIn { name, done, of: children, missing, until_ms } => {
+            v1::Obstacle { name, of: children, missing, until_ms, ..of(Kind::FanIn, done.into()) }
+        }
+        Obstacle::StepRejected { name, reason, steps } => {
+            v1::Obstacle { name, reason, ..of(Kind::StepRejected, steps) }
+        }
         Obstacle::Empty => of(Kind::Empty, 0),
         Obstacle::Looking { positions } => of(Kind::Looking, positions),
         Obstacle::Delayed { messages } => of(Kind::Delayed, messages),

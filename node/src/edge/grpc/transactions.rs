@@ -3,7 +3,8 @@
 use futures::stream::BoxStream;
 use prost::Message as _;
 use quorate_machine::command::{
-    Cancel, Condition, LeaseRange, Put, Require, RequireLengthBelow, RequireTail, RequireVersion, TakeParked,
+    Cancel, Condition, Join, JoinKind, JoinOutcome, LeaseRange, Put, Require, RequireLengthBelow,
+    RequireTail, RequireVersion, TakeParked,
 };
 use quorate_machine::reply::{Placed, Transacted};
 use quorate_proto::v1;
@@ -71,10 +72,13 @@ fn counts(request: &v1::TransactRequest) -> Counts {
         publish: request.publish.len(),
         messages: request.publish.iter().map(|publish| publish.messages.len()).sum(),
         put: request.put.len(),
+        joins: request.joins.len(),
     }
 }
 
-fn transaction_in(request: v1::TransactRequest) -> Result<Transaction, Failure> {
+fn transaction_in(mut request: v1::TransactRequest) -> Result<Transaction, Failure> {
+    // It is there to make older servers refuse the request.
+    request.require.pop_if(|last| matches!(last.condition, Some(Wanted::Joins(_))));
     counts(&request).check()?;
     let bytes = request.encoded_len();
     let v1::TransactRequest {
@@ -88,6 +92,7 @@ fn transaction_in(request: v1::TransactRequest) -> Result<Transaction, Failure> 
         take_parked,
         publish,
         put,
+        joins,
         ..
     } = request;
     let settle = settle.into_iter().map(|lease| {
@@ -105,6 +110,7 @@ fn transaction_in(request: v1::TransactRequest) -> Result<Transaction, Failure> 
         take_parked: take_parked.into_iter().map(take_parked_in).collect(),
         publish: publish.into_iter().map(|publish| (publish.queue, publish.messages)).collect(),
         put: put.into_iter().map(put_in).collect(),
+        joins: joins.into_iter().map(join_in).collect::<Result<_, _>>()?,
         tolerance: request.tolerance,
         bytes,
     })
@@ -112,19 +118,46 @@ fn transaction_in(request: v1::TransactRequest) -> Result<Transaction, Failure> 
 
 /// A requirement without a condition is refused by the machine.
 fn require_in(require: v1::Require) -> Require {
-    let condition = require.condition.map(|wanted| match wanted {
-        Wanted::Version(v1::RequireVersion { key, version }) => {
-            Condition::Version(RequireVersion { key, version })
-        }
-        Wanted::Tail(v1::RequireTail { queue, position }) => Condition::Tail(RequireTail { queue, position }),
-        Wanted::LengthBelow(v1::RequireLengthBelow { queue, subscription, length }) => {
-            Condition::LengthBelow(RequireLengthBelow { queue, subscription, length })
-        }
-        Wanted::Held(v1::RequireHeld { queue, subscription, first_position, count, first_token }) => {
-            Condition::Held(LeaseRange { queue, subscription, first_position, count, first_token })
-        }
+    let condition = require.condition.and_then(|wanted| {
+        Some(match wanted {
+            Wanted::Version(v1::RequireVersion { key, version }) => {
+                Condition::Version(RequireVersion { key, version })
+            }
+            Wanted::Tail(v1::RequireTail { queue, position }) => {
+                Condition::Tail(RequireTail { queue, position })
+            }
+            Wanted::LengthBelow(v1::RequireLengthBelow { queue, subscription, length }) => {
+                Condition::LengthBelow(RequireLengthBelow { queue, subscription, length })
+            }
+            Wanted::Held(v1::RequireHeld { queue, subscription, first_position, count, first_token }) => {
+                Condition::Held(LeaseRange { queue, subscription, first_position, count, first_token })
+            }
+            Wanted::Joins(_) => return None,
+        })
     });
     Require { condition }
+}
+
+fn join_in(join: v1::Join) -> Result<Join, Failure> {
+    let kind = match join.kind() {
+        v1::JoinKind::Child => JoinKind::Child,
+        v1::JoinKind::Timeout => JoinKind::Timeout,
+        v1::JoinKind::Wait => JoinKind::Wait,
+        v1::JoinKind::Signal => JoinKind::Signal,
+        v1::JoinKind::Unspecified => return Err(Failure::invalid("joins: each step requires a known kind")),
+    };
+    let v1::Join { key, index, of, timeout_ms, queue, message, event, .. } = join;
+    Ok(Join { key, kind: kind.into(), index, of, timeout_ms, queue, message, event, home: 0 })
+}
+
+fn outcome_out(outcome: JoinOutcome) -> v1::JoinOutcome {
+    match outcome {
+        JoinOutcome::Delivered => v1::JoinOutcome::Delivered,
+        JoinOutcome::Kept => v1::JoinOutcome::Kept,
+        JoinOutcome::Late => v1::JoinOutcome::Late,
+        JoinOutcome::Duplicate => v1::JoinOutcome::Duplicate,
+        JoinOutcome::Relayed => v1::JoinOutcome::Relayed,
+    }
 }
 
 fn cancel_in(cancel: v1::Cancel) -> Cancel {
@@ -143,7 +176,8 @@ fn put_in(put: v1::Put) -> Put {
 }
 
 fn transacted_out(done: Transacted) -> v1::TransactResponse {
-    let Transacted { published, versions, duplicate, unroutable, rejected, fan_out: _, transit: _ } = done;
+    let outcomes = done.outcomes().map(|outcome| outcome_out(outcome).into()).collect();
+    let Transacted { published, versions, duplicate, unroutable, rejected, .. } = done;
     let placed = |placed: Placed| v1::Placed {
         queue: placed.queue,
         positions: convert::positions_out(placed.positions),
@@ -155,5 +189,6 @@ fn transacted_out(done: Transacted) -> v1::TransactResponse {
         duplicate,
         unroutable,
         rejected,
+        outcomes,
     }
 }

@@ -203,6 +203,12 @@ impl Principal {
         for put in &transaction.put {
             self.to(namespace, Permission::Publish, Subject::Key(&put.key))?;
         }
+        for join in &transaction.joins {
+            self.to(namespace, Permission::Publish, Subject::Key(&join.key))?;
+            if !join.queue.is_empty() {
+                self.to(namespace, Permission::Publish, Subject::Queue(&join.queue))?;
+            }
+        }
         // Using up a session's next number would make its holder's transaction look like a repeat.
         match transaction.producer {
             0 => Ok(()),

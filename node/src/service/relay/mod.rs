@@ -2,8 +2,12 @@
 //!
 //! A shard's leader empties the outboxes of its partitions (`send`), and proposes what others send to them
 //! (`take`). All progress is in the state, so a new leader simply sends again. `probe` refuses a publish that
-//! partition 0 could not pass on.
+//! partition 0 could not pass on. If it passes messages on, their source keeps them until they have arrived
+//! (`onward`).
 
+mod health;
+mod joins;
+mod onward;
 mod probe;
 mod send;
 mod take;
@@ -26,6 +30,7 @@ use super::error::{CatalogueError, CommandError, QueryError};
 use super::served::Served;
 use super::{Context, Service};
 use crate::shards::ShardId;
+pub use take::Purpose;
 
 /// How long a call waits for other partitions.
 pub(super) const CALL_WAIT: Duration = Duration::from_secs(2);
@@ -43,6 +48,8 @@ pub(super) struct Relays {
     /// Limits the relays in flight to each shard, so that a stalled one delays no other.
     turns: Mutex<BTreeMap<ShardId, Arc<Semaphore>>>,
     probed: probe::Cache,
+    /// When a shard last failed to answer a question about a join.
+    silent: Mutex<BTreeMap<ShardId, Instant>>,
     /// Incoming relays pass it on their way into the log. A backup closes it.
     pub(super) gate: RwLock<()>,
 }
@@ -67,7 +74,7 @@ impl Served {
     }
 
     /// Whether these messages wait in an outbox whose last relay was not taken.
-    fn is_blocked(&self, span: Span) -> Result<bool, CommandError> {
+    pub(super) fn is_blocked(&self, span: Span) -> Result<bool, CommandError> {
         let Some(outbox) = read::in_transit(&self.shard.state().read(), span)? else { return Ok(false) };
         Ok(self.relays.blocked.lock().range((outbox.clone(), 0)..=(outbox, u32::MAX)).next().is_some())
     }
@@ -139,6 +146,7 @@ impl Service {
             let (source, count) = (outbox.source, outbox.messages);
             let what = match outbox.queue.as_str() {
                 _ if outbox.cargo == Cargo::Definitions => "changes of queues".into(),
+                _ if outbox.cargo == Cargo::Joins => "steps of fan-ins and events".into(),
                 "" => "messages by subject".into(),
                 name if context.permit(Need::Any(name)).is_ok() => format!("messages for {name}"),
                 _ => continue,

@@ -16,23 +16,32 @@ use quorate_machine::message::{Message, attributes};
 use quorate_machine::read::{self, ReadError};
 use quorate_machine::reply::Refusal;
 use quorate_raft::directory::RelayResponse;
+use quorate_terms::joins::STEP_FIELD;
 use quorate_terms::partitions::{bind, split};
 use quorate_terms::routing::EXCHANGES;
 use tokio::time::{Instant, timeout};
 
+use super::Purpose;
 use crate::service::error::{CommandError, Unavailable};
 use crate::service::transactions::Transaction;
 use crate::service::{Context, Service};
 use crate::shards::Shard;
 
-const TIMEOUT: Duration = Duration::from_millis(500);
+pub(super) const TIMEOUT: Duration = Duration::from_millis(500);
 const GOOD_FOR: Duration = Duration::from_secs(10);
-const AT_ONCE: usize = 16;
+pub(super) const AT_ONCE: usize = 16;
 const REMEMBERED_MAX: usize = 1024;
-/// In an answer's `next`: the queue does not exist, as opposed to not taking the message.
+// The kinds of refusal in an answer's `next`. Any other says in `blocked` why the message is invalid.
+/// The queue does not exist.
 const NO_QUEUE: u64 = 1;
-/// Likewise for an exchange, whose name is in `blocked`.
+/// The exchange in `blocked` does not exist.
 const NO_EXCHANGE: u64 = 2;
+/// The binding or route of the queue in `blocked` is stopped.
+const STOPPED: u64 = 3;
+/// A join does not fit its record.
+const UNFIT_STEP: u64 = 4;
+const KEY_QUOTA: u64 = 5;
+const BYTE_QUOTA: u64 = 6;
 
 /// The routes of a transaction's subjects and exchanges.
 pub(in crate::service) type Routes = (Vec<SubjectRoute>, Vec<ExchangeRoute>);
@@ -71,12 +80,7 @@ impl Service {
         let subjects = futures::stream::iter(each).buffered(AT_ONCE).try_collect::<Vec<_>>();
         match futures::future::try_join(subjects, self.probe_exchanges(context, all)).await {
             Ok((subjects, exchanges)) => Ok((subjects.into_iter().flatten().collect(), exchanges)),
-            Err(error) => {
-                // An earlier attempt may have committed while the target existed.
-                let (receipt, _) =
-                    served.shard.read(|state| read::receipt(state, all.producer, all.seq)).await?;
-                receipt?.map(|_| Routes::default()).ok_or(error)
-            }
+            Err(error) => unless_committed(&served.shard, all, error).await.map(|()| Routes::default()),
         }
     }
 
@@ -95,9 +99,7 @@ impl Service {
         let (lengths, messages) = Publish::pack(&routed.iter().map(bodiless).collect::<Vec<_>>());
         let answer =
             self.ask_first(context, EXCHANGES, Parcel { lengths, messages, ..Parcel::default() }).await?;
-        if !answer.blocked.is_empty() {
-            return Err(refusal(answer, String::new()).into());
-        }
+        check(&answer, "")?;
         for (encoded, delay_ms) in routed.into_iter().zip(answer.delays_ms).filter(|(_, delay)| *delay > 0) {
             *encoded = Message { delay_ms, ..decode(encoded) }.encode_to_vec().into();
         }
@@ -113,8 +115,9 @@ impl Service {
     ) -> Result<RelayResponse, Unavailable> {
         let namespace = bind(context.namespace(), 0);
         let (first, cargo) = (self.0.directory.catalogue().shard_of(&namespace), Cargo::Unplaced.into());
-        let command = Relay { namespace, source: 0, cargo, queue: queue.into(), parcels: vec![parcel] };
-        self.deliver(command, true).await.map_err(|_| Unavailable::ShardDown(first))
+        let command =
+            Relay { namespace, source: 0, cargo, queue: queue.into(), parcels: vec![parcel], floor: 0 };
+        self.deliver(command, Purpose::Probe).await.map_err(|_| Unavailable::ShardDown(first))
     }
 
     async fn probe_one(
@@ -131,12 +134,11 @@ impl Service {
         let parcel = Parcel { lengths: vec![messages.len() as u32], messages, ..Parcel::default() };
         if queue.is_empty() {
             let answer = self.ask_first(context, &queue, parcel).await?;
+            check(&answer, "")?;
             return Ok(Some(SubjectRoute { subject: message.subject, queues: answer.queues }));
         }
-        if let Ok(Ok(answer)) = timeout(TIMEOUT, self.ask_first(context, &queue, parcel)).await
-            && !answer.blocked.is_empty()
-        {
-            return Err(refusal(answer, queue).into());
+        if let Ok(Ok(answer)) = timeout(TIMEOUT, self.ask_first(context, &queue, parcel)).await {
+            check(&answer, &queue)?;
         }
         let mut cache = cache.lock();
         if cache.len() >= REMEMBERED_MAX {
@@ -148,7 +150,7 @@ impl Service {
 }
 
 /// An invalid message is empty here, and refused when its command is built.
-fn decode(encoded: &Bytes) -> Message {
+pub(super) fn decode(encoded: &Bytes) -> Message {
     let is_admitted = quorate_machine::admit(encoded, || u64::MAX).is_ok();
     is_admitted.then(|| Message::decode(encoded.clone()).ok()).flatten().unwrap_or_default()
 }
@@ -163,12 +165,29 @@ fn outline(queue: &str, encoded: &Bytes) -> Message {
     Message { key, priority: whole.priority.min(1), partition: whole.partition, ..Message::default() }
 }
 
-fn refusal(answer: RelayResponse, queue: String) -> Refusal {
-    match answer.next {
-        NO_QUEUE => Refusal::UnknownQueue(queue),
-        NO_EXCHANGE => Refusal::UnknownExchange(answer.blocked),
-        _ => Refusal::Invalid { field: "publish", problem: answer.blocked.into() },
-    }
+/// Fails with the error, unless an earlier attempt has committed the transaction while it was still valid.
+pub(super) async fn unless_committed(
+    shard: &Shard,
+    all: &Transaction,
+    error: CommandError,
+) -> Result<(), CommandError> {
+    let (receipt, _) = shard.read(|state| read::receipt(state, all.producer, all.seq)).await?;
+    receipt?.map(drop).ok_or(error)
+}
+
+/// The refusal in the answer to a probe about this queue, if it has one.
+pub(super) fn check(answer: &RelayResponse, queue: &str) -> Result<(), Refusal> {
+    let text = answer.blocked.clone();
+    Err(match answer.next {
+        _ if text.is_empty() => return Ok(()),
+        NO_QUEUE => Refusal::UnknownQueue(queue.into()),
+        NO_EXCHANGE => Refusal::UnknownExchange(text),
+        STOPPED => Refusal::Stopped(text),
+        UNFIT_STEP => Refusal::Invalid { field: STEP_FIELD, problem: text.into() },
+        KEY_QUOTA => Refusal::QuotaReached { what: "keys", limit: answer.limit },
+        BYTE_QUOTA => Refusal::QuotaReached { what: "bytes", limit: answer.limit },
+        _ => Refusal::Invalid { field: "publish", problem: text.into() },
+    })
 }
 
 /// Partition 0's side.
@@ -190,13 +209,32 @@ pub(super) async fn answer(shard: &Shard, command: &Relay) -> Result<RelayRespon
             }
         })
         .await?;
-    let (next, blocked) = match found {
+    respond(found)
+}
+
+/// Puts a refusal into an answer, for [`check`].
+pub(super) fn respond(found: Result<RelayResponse, ReadError>) -> Result<RelayResponse, CommandError> {
+    let refusal = match found {
         Ok(answer) => return Ok(answer),
         Err(ReadError::Store(e)) => return Err(e.into()),
-        Err(ReadError::Refused(Refusal::UnknownExchange(name))) => (NO_EXCHANGE, name),
-        Err(ReadError::Refused(refusal @ Refusal::UnknownQueue(_))) => (NO_QUEUE, refusal.to_string()),
-        Err(ReadError::Refused(refusal @ Refusal::UnknownNamespace(_))) => return Err(refusal.into()),
-        Err(ReadError::Refused(refusal)) => (0, refusal.to_string()),
+        Err(ReadError::Refused(refusal)) => refusal,
     };
-    Ok(RelayResponse { next, blocked, ..none() })
+    let mut answer = RelayResponse { blocked: refusal.to_string(), ..RelayResponse::default() };
+    match refusal {
+        Refusal::UnknownNamespace(_) => return Err(refusal.into()),
+        Refusal::UnknownQueue(_) => answer.next = NO_QUEUE,
+        Refusal::UnknownExchange(name) => {
+            answer = RelayResponse { next: NO_EXCHANGE, blocked: name, ..answer }
+        }
+        Refusal::Stopped(queue) => answer = RelayResponse { next: STOPPED, blocked: queue, ..answer },
+        Refusal::Invalid { field: STEP_FIELD, problem } => {
+            answer = RelayResponse { next: UNFIT_STEP, blocked: problem.to_string(), ..answer };
+        }
+        Refusal::QuotaReached { what, limit } => {
+            answer =
+                RelayResponse { next: if what == "keys" { KEY_QUOTA } else { BYTE_QUOTA }, limit, ..answer };
+        }
+        _ => {}
+    }
+    Ok(answer)
 }

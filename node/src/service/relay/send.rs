@@ -8,15 +8,16 @@ use bytes::Bytes;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use prost::Message as _;
-use quorate_machine::command::{Cargo, Parcel, Relay, TrimRelayed};
+use quorate_machine::command::{Cargo, Parcel, Relay};
 use quorate_machine::limits::RELAY_PARCELS_MAX;
 use quorate_machine::read::{self, Outbound, Waiting};
-use quorate_raft::directory::RelayResponse;
+use quorate_raft::directory::{RelayRequest, RelayResponse};
 use quorate_simpoint::{Bug, buggify, planted};
 use quorate_terms::partitions::bind;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
+use super::Purpose;
 use crate::service::Service;
 use crate::service::describe::Describe as _;
 use crate::service::served::Served;
@@ -24,8 +25,23 @@ use crate::service::served::Served;
 /// Relays in flight from one shard to another.
 const IN_FLIGHT_MAX: usize = 32;
 /// A blocked outbox waits as long as it has been blocked, within these bounds.
-const RETRY_MIN: Duration = Duration::from_millis(20);
-const RETRY_MAX: Duration = Duration::from_secs(1);
+pub(super) const RETRY_MIN: Duration = Duration::from_millis(20);
+pub(super) const RETRY_MAX: Duration = Duration::from_secs(1);
+
+/// The result of one relay.
+pub(super) struct Sent {
+    target: u32,
+    /// The target has everything below this number.
+    pub(super) next: u64,
+    /// The parcels among those whose messages it still has to pass on.
+    pub(super) pending: Vec<u64>,
+}
+
+impl Served {
+    pub(super) fn is_empty(&self, outbox: &Outbound) -> bool {
+        !read::has_outbox(&self.shard.state().read(), &outbox.key).unwrap_or(false)
+    }
+}
 
 impl Service {
     /// Relays whenever this node leads the shard.
@@ -36,6 +52,7 @@ impl Service {
                 biased;
                 _ = served.shard.lost_leadership() => {}
                 () = self.drain_all(&served) => {}
+                () = self.watch_partitions(&served) => {}
             }
             served.relays.blocked.lock().clear();
         }
@@ -61,32 +78,40 @@ impl Service {
 
     /// Returns the outbox's key once it is empty.
     async fn drain_outbox(&self, served: &Served, outbox: Outbound) -> Bytes {
-        let (shard, mut changes) = (&served.shard, served.shard.hub.transit_changes());
-        let (mut next, mut busy, mut sending) = (BTreeMap::new(), BTreeSet::new(), FuturesUnordered::new());
+        match outbox.cargo.is_passed_on() {
+            true => self.drain_passed_on(served, &outbox).await,
+            false => self.drain_placed(served, &outbox).await,
+        }
+        served.relays.blocked.lock().retain(|(key, _), _| *key != outbox.key);
+        outbox.key
+    }
+
+    /// Empties an outbox whose targets keep what they take.
+    async fn drain_placed(&self, served: &Served, outbox: &Outbound) {
+        let mut changes = served.shard.hub.transit_changes();
+        let mut next = BTreeMap::new();
+        let mut busy = BTreeSet::new();
+        let mut sending = FuturesUnordered::new();
         loop {
             changes.mark_unchanged();
-            let waiting = read::waiting(&shard.state().read(), &outbox.key).unwrap_or_default();
+            let waiting = read::waiting(&served.shard.state().read(), &outbox.key).unwrap_or_default();
             if waiting.is_empty() {
-                served.relays.blocked.lock().retain(|(key, _), _| *key != outbox.key);
-                return outbox.key.clone();
+                return;
             }
             let (arrived, lacking) = sort(&waiting, &next);
             if !arrived.is_empty() {
-                if !matches!(shard.proposer.propose(TrimRelayed { numbers: arrived }.into()).await, Ok(Ok(_)))
-                {
-                    sleep(RETRY_MIN).await;
-                }
+                served.trim(&arrived).await;
                 continue;
             }
             let idle = lacking.into_iter().filter(|(target, _)| busy.insert(*target));
-            sending.extend(idle.map(|(target, numbers)| self.send(served, &outbox, target, numbers)));
+            sending.extend(idle.map(|(target, numbers)| self.send(served, outbox, target, numbers)));
             let mut sent = tokio::select! {
                 biased;
                 sent = sending.next() => sent,
                 // A target that is down must not keep later definitions from the others.
                 _ = changes.changed(), if outbox.cargo == Cargo::Definitions => None,
             };
-            while let Some((target, reached)) = sent {
+            while let Some(Sent { target, next: reached, .. }) = sent {
                 busy.remove(&target);
                 next.entry(target).and_modify(|next| *next = reached.max(*next)).or_insert(reached);
                 sent = sending.next().now_or_never().flatten();
@@ -94,8 +119,14 @@ impl Service {
         }
     }
 
-    /// Sends the first of these parcels. Returns the target, and the number below which it has everything.
-    async fn send(&self, served: &Served, outbox: &Outbound, target: u32, numbers: Vec<u64>) -> (u32, u64) {
+    /// Sends the first of these parcels.
+    pub(super) async fn send(
+        &self,
+        served: &Served,
+        outbox: &Outbound,
+        target: u32,
+        numbers: Vec<u64>,
+    ) -> Sent {
         let shard = self.0.directory.catalogue().shard_of(&bind(&outbox.namespace, target));
         let new = || Arc::new(Semaphore::new(IN_FLIGHT_MAX));
         let turns = served.relays.turns.lock().entry(shard).or_insert_with(new).clone();
@@ -105,12 +136,13 @@ impl Service {
         }
         let command = read::relay(&served.shard.state().read(), outbox, target, &numbers).unwrap_or_default();
         let end = command.parcels.last().map_or(0, Parcel::end);
-        let mut answer = self.deliver(command, false).await;
+        let mut answer = self.deliver(command, Purpose::Store).await;
         drop(turn);
         if buggify("node/send/lose_answer") {
             answer = Err("the answer was lost (injected fault)".into());
         }
-        let (next, blocked) = answer.map_or_else(|why| (0, why), |answer| (answer.next, answer.blocked));
+        let RelayResponse { next, blocked, pending, .. } =
+            answer.unwrap_or_else(|blocked| RelayResponse { blocked, ..RelayResponse::default() });
         let key = (outbox.key.clone(), target);
         if blocked.is_empty() || numbers.get(1).is_some_and(|second| next >= *second) {
             served.relays.blocked.lock().remove(&key);
@@ -123,16 +155,22 @@ impl Service {
             };
             sleep(since.elapsed().clamp(RETRY_MIN, RETRY_MAX)).await;
         }
-        (target, if planted(Bug::OutboxTrimmedEarly) { end } else { next })
+        Sent { target, next: if planted(Bug::OutboxTrimmedEarly) { end } else { next }, pending }
     }
 
     /// Hands a command to the leader of its target, on this node or another.
-    pub(super) async fn deliver(&self, command: Relay, is_probe: bool) -> Result<RelayResponse, String> {
+    pub(super) async fn deliver(&self, command: Relay, purpose: Purpose) -> Result<RelayResponse, String> {
         let id = self.0.directory.catalogue().shard_of(&command.namespace);
-        match self.served(id).is_some_and(|served| served.shard.leads()) {
-            true => self.take_relay(command, is_probe).await.map_err(|e| e.describe().message),
-            false => self.0.directory.relay(id, command.encode_to_vec().into(), is_probe).await,
+        if self.served(id).is_some_and(|served| served.shard.leads()) {
+            return self.answer_relay(command, purpose).await.map_err(|e| e.describe().message);
         }
+        let mut request = RelayRequest { command: command.encode_to_vec().into(), ..RelayRequest::default() };
+        match purpose {
+            Purpose::Store => {}
+            Purpose::Probe => request.is_probe = true,
+            Purpose::Follow(taken) => request.taken = taken,
+        }
+        self.0.directory.relay(id, request).await
     }
 }
 

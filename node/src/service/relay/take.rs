@@ -3,55 +3,107 @@
 use std::time::Duration;
 
 use quorate_machine::command::{Cargo, Measured, Op, Relay};
+use quorate_machine::read;
 use quorate_machine::reply::Reply;
+use quorate_machine::versions::JOINS;
 use quorate_raft::directory::RelayResponse;
+use quorate_simpoint::{Bug, planted};
 use quorate_terms::partitions::split;
 
-use super::{CALL_WAIT, probe};
+use super::{CALL_WAIT, joins, probe};
 use crate::service::Service;
 use crate::service::error::{CommandError, Unavailable};
+use crate::service::served::Served;
 use crate::shards::FIRST;
 use crate::shards::proposal::Urgency;
 
+/// Why a partition sends a [`Relay`] to another.
+pub enum Purpose {
+    /// The target is to store its parcels.
+    Store,
+    /// It only asks whether the first parcel would be taken.
+    Probe,
+    /// It asks which of these taken parcels have not reached their last partition.
+    Follow(Vec<u64>),
+}
+
+impl Purpose {
+    /// From the fields of a peer's request.
+    pub fn of(is_probe: bool, taken: Vec<u64>) -> Self {
+        match is_probe {
+            _ if !taken.is_empty() => Self::Follow(taken),
+            true => Self::Probe,
+            false => Self::Store,
+        }
+    }
+}
+
 impl Service {
-    /// Stores relayed parcels, or with `is_probe` only checks that the first has a target.
+    /// Serves another partition's relay.
     ///
     /// # Errors
-    /// See [`CommandError`]. The source sends them again.
-    pub async fn take_relay(&self, command: Relay, is_probe: bool) -> Result<RelayResponse, CommandError> {
-        let (directory, catalogue) = (&self.0.directory, self.0.directory.catalogue());
+    /// See [`CommandError`]. The source sends it again.
+    pub async fn answer_relay(
+        &self,
+        command: Relay,
+        purpose: Purpose,
+    ) -> Result<RelayResponse, CommandError> {
+        let catalogue = self.0.directory.catalogue();
         let id = catalogue.shard_of(&command.namespace);
         let served = self.served(id).ok_or(Unavailable::ShardDown(id))?;
-        let (shard, is_defining) = (&served.shard, command.cargo() == Cargo::Definitions);
+        let shard = &served.shard;
         if id != FIRST {
-            directory.await_copy(shard, catalogue.revision).await?;
+            self.0.directory.await_copy(shard, catalogue.revision).await?;
         }
-        let owner = split(&command.namespace).0.to_owned();
-        let op = Op::Relay(command);
-        op.validate()?;
-        match &op {
-            Op::Relay(command) if is_probe => return probe::answer(shard, command).await,
-            // Deleting a queue has to work on a full disk.
-            _ if is_defining => {}
-            _ => self.check_room(shard)?,
+        Op::Relay(command.clone()).validate()?;
+        match purpose {
+            Purpose::Store => self.take_relay(&served, command).await,
+            Purpose::Probe if command.cargo() == Cargo::Joins => joins::answer(shard, &command).await,
+            Purpose::Probe => probe::answer(shard, &command).await,
+            Purpose::Follow(taken) => {
+                let (onward, _) = shard.read(|state| read::onward(state, &command, &taken)).await?;
+                let pending = onward?.into_iter().map(|one| one.parcel).collect();
+                Ok(RelayResponse { pending, ..RelayResponse::default() })
+            }
         }
-        let command = Measured::of(op)?;
-        let room = served.admission.room(&owner, command.bytes()).await?;
-        let pending = {
+    }
+
+    async fn take_relay(&self, served: &Served, mut command: Relay) -> Result<RelayResponse, CommandError> {
+        let shard = &served.shard;
+        // Deleting a queue has to work on a full disk.
+        if command.cargo() != Cargo::Definitions {
+            self.check_room(shard)?;
+        }
+        if shard.replica.written_version() < JOINS {
+            command.floor = 0;
+            Op::Relay(command.clone()).check_before_joins()?;
+        }
+        let numbers: Vec<u64> = command.parcels.iter().map(|parcel| parcel.number).collect();
+        let outbox = Relay { parcels: Vec::new(), ..command.clone() };
+        let command = Measured::of(Op::Relay(command))?;
+        let room = served.admission.room(split(&outbox.namespace).0, command.bytes()).await?;
+        let proposed = {
             let _open = served.relays.gate.read().await;
             shard.take(command, Urgency::AtOnce, room).await?
         };
         let Reply::Relayed { next, blocked, onward } =
-            pending.answer().await.map_err(|e| shard.not_done(e))??
+            proposed.answer().await.map_err(|e| shard.not_done(e))??
         else {
             return Err(CommandError::Internal("unexpected reply type from the state machine".into()));
         };
-        // The source confirms what it has trimmed, so that has to have reached its last partition.
+        // Before version 7, a source trims and confirms all that is taken, so that has to have arrived.
         if let Some(span) = onward {
             // Waiting for a blocked outbox would keep the source's other relays from their turns.
             served.arrived(span, if served.is_blocked(span)? { Duration::ZERO } else { CALL_WAIT }).await?;
         }
+        let mut pending = Vec::new();
+        if outbox.cargo().is_passed_on() {
+            pending = served.await_onward(&outbox, &numbers).await?;
+        }
+        if !pending.is_empty() && planted(Bug::OnwardBlocksSource) {
+            return Err(CommandError::InTransit("an earlier message has not arrived".into()));
+        }
         let blocked = blocked.map(|refusal| refusal.to_string()).unwrap_or_default();
-        Ok(RelayResponse { next, blocked, ..RelayResponse::default() })
+        Ok(RelayResponse { next, blocked, pending, ..RelayResponse::default() })
     }
 }

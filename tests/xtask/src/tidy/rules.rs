@@ -13,9 +13,20 @@ const COMMENT_COLUMNS_MAX: usize = 110;
 
 #[test]
 fn state_machine_uses_only_deterministic_apis() {
-    let allowed =
-        ["bytes", "lz4_flex", "prost", "quorate-simpoint", "quorate-terms", "thiserror", "twox-hash", "zstd"]
-            .map(str::to_owned);
+    let allowed = [
+        "base64",
+        "bytes",
+        "lz4_flex",
+        "prost",
+        "serde",
+        "serde_json",
+        "quorate-simpoint",
+        "quorate-terms",
+        "thiserror",
+        "twox-hash",
+        "zstd",
+    ]
+    .map(str::to_owned);
     let more: Vec<String> = dependencies("node/machine").difference(&allowed.into()).cloned().collect();
     assert_none(
         &more,

@@ -76,7 +76,7 @@ pub(in crate::ops) fn admits<S: Store>(
         let Some(target) = target(tx, *queue)? else { return Ok(false) };
         rows += target.rows(*messages);
         bytes += messages.size();
-        if !matches!(split::homes(tx, *queue, *messages), Ok(None)) {
+        if !matches!(split::homes(tx, *queue, *messages, false), Ok(None)) {
             return Ok(false);
         }
     }

@@ -27,6 +27,7 @@ fn is_plain(command: &Transact) -> bool {
     let is_version = |one: &Require| matches!(one.condition, Some(Condition::Version(_)));
     cancel.is_empty()
         && command.reports.is_empty()
+        && command.joins.is_empty()
         && take_parked.is_empty()
         && require.len().max(publish.len()).max(put.len()) <= PARTS_MAX
         && require.iter().all(is_version)

@@ -24,6 +24,7 @@ pub(crate) enum Due {
     Refill = 12,
     Compaction = 13,
     Appender = 14,
+    Join = 15,
 }
 
 impl Due {
@@ -43,6 +44,7 @@ impl Due {
             Due::Status => Kind::Status,
             Due::Refill => Kind::Refill,
             Due::Compaction | Due::Appender => Kind::Log,
+            Due::Join => Kind::Join,
         }
     }
 }
@@ -86,6 +88,7 @@ pub(crate) fn deadline(key: &[u8]) -> Result<(u64, Option<Due>), StoreError> {
         12 => Some(Due::Refill),
         13 => Some(Due::Compaction),
         14 => Some(Due::Appender),
+        15 => Some(Due::Join),
         _ => None,
     };
     Ok((u64::from_be_bytes(time), due))

@@ -5,7 +5,7 @@ use twox_hash::XxHash3_128;
 use super::{Fields, Key, QueueId, Table};
 use crate::command::Cargo;
 use crate::store::StoreError;
-use crate::tables::row::Transit;
+use crate::tables::row::{Transit, Via};
 
 /// Every [`transit`] of a namespace.
 pub(crate) fn transits(namespace: u32) -> Key {
@@ -36,4 +36,31 @@ pub(crate) fn parcel(number: u64) -> Key {
 
 pub(crate) fn relayed(queue: QueueId, source: u32, cargo: Cargo) -> Key {
     Key::table(Table::Relayed).queue(queue).u32(source).u8(cargo as u8)
+}
+
+/// Every [`passed_floor`] and [`passed`] of a namespace.
+pub(crate) fn all_passed(namespace: u32) -> Key {
+    Key::table(Table::Passed).u32(namespace)
+}
+
+/// Also the prefix of every [`passed`] of the source.
+pub(crate) fn passed_floor(namespace: u32, source: u32) -> Key {
+    all_passed(namespace).u32(source)
+}
+
+pub(crate) fn passed(namespace: u32, source: u32, queue: &str) -> Key {
+    passed_floor(namespace, source).u128(XxHash3_128::oneshot(queue.as_bytes()))
+}
+
+/// Every [`onward`] of a relayed parcel.
+pub(crate) fn onwards(namespace: u32, via: Via) -> Key {
+    Key::table(Table::Onward).u32(namespace).u32(via.source).u64(via.number)
+}
+
+pub(crate) fn onward(namespace: u32, via: Via, number: u64) -> Key {
+    onwards(namespace, via).u64(number)
+}
+
+pub(crate) fn avoided(namespace: u32) -> Key {
+    Key::table(Table::Avoided).u32(namespace)
 }

@@ -1,11 +1,14 @@
 //! The largest cases of the operations on partitions, for `bounded_ops.rs`.
 
 use quorate_machine::command::{Cargo, CreateSub, Op, Order, Relay, Settings, TrimRelayed};
-use quorate_machine::limits::{PUBLISH_MESSAGES_MAX, RELAY_PARCELS_MAX, SUBSCRIPTIONS_MAX};
+use quorate_machine::limits::{
+    PUBLISH_MESSAGES_MAX, RELAY_PARCELS_MAX, SUBSCRIPTIONS_MAX, TRANSACTION_PARTS_MAX,
+};
 use quorate_machine::message::Message;
 use quorate_machine::reply::{Refusal, Reply};
 use quorate_terms::partitions::PARTITIONS_MAX;
 
+use super::joins::{steps, wait};
 use super::{Cluster, plain, publish, raise};
 use crate::outbox::{delete, set_limit};
 
@@ -73,8 +76,14 @@ pub fn apply_all(mut each: impl FnMut(&str, &'static str, u64)) {
         &mut cluster,
         "pass on",
         0,
-        Relay { namespace, source: 3, cargo, queue: "jobs".into(), parcels }.into(),
+        Relay { namespace, source: 3, cargo, queue: "jobs".into(), parcels, floor: 0 }.into(),
     );
+
+    // The subscriptions of one queue make its publishes expensive.
+    let waits = (0..TRANSACTION_PARTS_MAX).map(|number| wait(&number.to_string(), "jobs", 0));
+    cluster.ok(3, steps(3, waits));
+    let joins = cluster.relay_of((3, 0), Cargo::Joins);
+    run(&mut cluster, "take the most joins", 0, joins.into());
 
     let replies = cluster.world(0).entry((3..7).map(|nth| spread(nth * 100_000)).collect());
     assert!(

@@ -1,8 +1,10 @@
 //! Tests of partitioned queues. Each shard is a state machine of its own, and the tests relay between them.
 
 mod exchanges;
+pub mod joins;
 pub mod largest;
 mod model;
+mod passing;
 mod random;
 mod relays;
 mod restored;
@@ -210,7 +212,7 @@ pub fn everything_new() -> Vec<Op> {
     };
     let relay = |(source, target), cargo: Cargo, queue: &str, parcel| {
         let (namespace, queue) = (bound(target), queue.into());
-        Op::from(Relay { namespace, source, cargo: cargo.into(), queue, parcels: vec![parcel] })
+        Op::from(Relay { namespace, source, cargo: cargo.into(), queue, parcels: vec![parcel], floor: 0 })
     };
     let subs = vec![SubDefinition { name: "default".into(), is_paused: true, ..SubDefinition::default() }];
     let definition = Definition {

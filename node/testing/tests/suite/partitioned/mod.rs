@@ -4,6 +4,7 @@
 
 mod admin;
 mod flow;
+mod joins;
 mod outage;
 mod steps;
 

@@ -1,4 +1,4 @@
-//! Transactions, local keys, requests, fan-in and events.
+//! Transactions, local keys and requests.
 
 use quorate_client::{Job, REPLY_PARTITION, REPLY_TO};
 
@@ -52,35 +52,4 @@ async fn reply_reaches_the_requester_in_any_partition() {
         let delivery = next(&mut consumer).await;
         refused(client.transaction().reply(&delivery, &1).commit().await, &Reason::CrossPartition);
     }
-}
-
-#[tokio::test]
-async fn fan_in_and_wait_for_event_are_rejected_across_partitions() {
-    let (_cluster, client) = start(3).await;
-    create(&client, "plain", 0).await;
-    create(&client, "then", 3).await;
-    let (key, plain, then) = (key_in(2, 3), client.queue::<u32>("plain"), client.queue::<u32>("then"));
-    publish(&client, (0..2).map(|n| Message::new(n).key(key.clone()))).await;
-    let (mut consumer, local, name) = (attach(&client, 8).await, client.partition(2), format!("order-{key}"));
-    for index in 0..2 {
-        let child = next(&mut consumer).await;
-        for crossing in [
-            client.transaction().fan_in(&name, (index, 2), &plain, 7),
-            local.transaction().fan_in("shared", (index, 2), &plain, 7),
-            local.transaction().wait_for_event(&name, PATIENCE, &plain, 7),
-            local.transaction().wait_for_event(&name, PATIENCE, &then, Message::new(7).key(key_in(1, 3))),
-        ] {
-            refused(crossing.ack(&child).commit().await, &Reason::CrossPartition);
-        }
-        local.transaction().fan_in(&name, (index, 2), &plain, 7).ack(&child).commit().await.unwrap();
-    }
-    assert_eq!(length(&client, "plain").await, 1);
-    refused(
-        client.transaction().wait_for_event("e", PATIENCE, &then, 7).commit().await,
-        &Reason::CrossPartition,
-    );
-    local.transaction().wait_for_event("e", PATIENCE, &then, 7).commit().await.unwrap();
-    local.transaction().signal("e", &"paid").commit().await.unwrap();
-    let stat = local.queues().stat("then", "").await.unwrap();
-    assert_eq!((stat.ready, stat.delayed), (1, 0));
 }

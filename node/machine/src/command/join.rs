@@ -1,0 +1,65 @@
+//! The steps of fan-ins and events, together called joins. Since version 7.
+
+use bytes::Bytes;
+
+/// One step of a fan-in or an event, as a part of a transaction.
+#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
+pub struct Join {
+    /// The KV key of its record: `fan-in/NAME` or `event/NAME`.
+    #[prost(string, tag = "1")]
+    pub key: String,
+    /// A [`JoinKind`].
+    #[prost(enumeration = "JoinKind", tag = "2")]
+    pub kind: i32,
+    /// Of a child: which one, counted from 0.
+    #[prost(uint32, tag = "3")]
+    pub index: u32,
+    /// Of a fan-in: the number of its children.
+    #[prost(uint32, tag = "4")]
+    pub of: u32,
+    /// Of a wait or a fan-in's timeout, counted from when the record's partition applies it.
+    #[prost(uint64, tag = "5")]
+    pub timeout_ms: u64,
+    /// The queue of `message`. Empty for a signal.
+    #[prost(string, tag = "6")]
+    pub queue: String,
+    /// The encoded message to publish when the join is decided.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub message: Bytes,
+    /// Of a signal: its JSON.
+    #[prost(string, tag = "8")]
+    pub event: String,
+    /// The partition of its record: 0, unless the leader found one that an older client left in another.
+    #[prost(uint32, tag = "9")]
+    pub home: u32,
+}
+
+/// What a [`Join`] does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+pub enum JoinKind {
+    /// Marks a child of a fan-in as done. The last one publishes its message.
+    Child = 0,
+    /// Ends a fan-in that is incomplete after the timeout, and publishes its own message then.
+    Timeout = 1,
+    /// Publishes its message at the event's signal, or after the timeout.
+    Wait = 2,
+    /// Signals an event.
+    Signal = 3,
+}
+
+/// The result of a [`Join`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+pub enum JoinOutcome {
+    /// It decided the join, whose message is published.
+    Delivered = 0,
+    /// It is recorded, and the join is still open.
+    Kept = 1,
+    /// The join had timed out, or its waiter was cancelled.
+    Late = 2,
+    /// It repeats an earlier step, and has no effect.
+    Duplicate = 3,
+    /// Another partition has the record, and applies it exactly once.
+    Relayed = 4,
+}

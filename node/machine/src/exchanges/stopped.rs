@@ -1,0 +1,30 @@
+//! Finds the queues that a publish would miss because their bindings are stopped. Since version 7.
+
+use super::walk::{Targets, Walk};
+use crate::error::Stop;
+use crate::message::Message;
+use crate::store::Store;
+use crate::tx::Tx;
+use crate::versions::JOINS;
+
+/// Routes messages again as if no binding were stopped.
+pub(crate) struct Missed<'m>(Walk<'m>);
+
+impl<'m> Missed<'m> {
+    /// `None` if the finished `walk` has met no stopped binding.
+    pub(crate) fn after<S: Store>(tx: &Tx<'_, S>, namespace: u32, walk: &Walk<'_>) -> Option<Self> {
+        let applies = tx.version >= JOINS && walk.has_met_stopped();
+        applies.then(|| Self(Walk::new(tx, namespace).ignoring_owners()))
+    }
+
+    /// The first queue that only stopped bindings lead to. `reached` are the message's other queues.
+    pub(crate) fn queue<S: Store>(
+        &mut self,
+        tx: &Tx<'_, S>,
+        message: &'m Message,
+        reached: &Targets,
+    ) -> Result<Option<String>, Stop> {
+        let all = self.0.targets(tx, message)?;
+        Ok(all.iter().find(|one| reached.binary_search(one).is_err()).map(|(queue, _)| queue.clone()))
+    }
+}

@@ -1,0 +1,232 @@
+//! The records of fan-ins and events. They are JSON values in the KV, in a format that clients from before
+//! version 7 read and write themselves.
+//!
+//! Such a client fails on a variant that it does not know. That is intended: it would otherwise drop a
+//! timeout, or start a second record for the same name.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use quorate_terms::joins::STEP_FIELD;
+use serde::{Deserialize, Serialize};
+
+use crate::command::{Join, JoinKind};
+use crate::names::KvKey;
+use crate::reply::Refusal;
+use crate::store::{Read, StoreError};
+use crate::tables::row::{self, Value};
+use crate::tables::{Key, key};
+
+/// The KV key that lists the last relayed steps that did not fit their records.
+pub(crate) const REJECTED_KEY: &str = "$rejected-steps";
+/// Missing children that are named.
+const MISSING_MAX: usize = 10;
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Record {
+    FanIn(Children),
+    /// An incomplete fan-in with a timeout.
+    TimedFanIn {
+        children: Children,
+        timeout: Continuation,
+    },
+    ExpiredFanIn(Children),
+    /// A waiter, whose timer is a delayed message in this partition.
+    Waiting(Continuation),
+    /// A relayed waiter whose queue could not take the timer.
+    WaitingWithoutTimer(Continuation),
+    /// The event came first.
+    Early(String),
+    /// The event came after the timeout.
+    Late(String),
+    Delivered,
+    /// This partition has relayed a step of the name. It counts as no record.
+    Relayed,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Children {
+    pub(crate) of: u32,
+    pub(crate) remaining: u32,
+    /// A bit for each child, in Base64.
+    done: String,
+    /// The queue that waits. Older clients do not record it.
+    #[serde(default)]
+    pub(crate) queue: String,
+}
+
+/// A message that is published later.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Continuation {
+    pub(crate) queue: String,
+    /// In Base64.
+    message: String,
+    /// When the state machine publishes it; 0: its timer does.
+    #[serde(default)]
+    pub(crate) due_ms: u64,
+    /// The partition that has the record, as `namespace@partition`. A timeout has no command that names it.
+    #[serde(default)]
+    pub(crate) namespace: String,
+}
+
+/// The value of [`REJECTED_KEY`], oldest first.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Rejections {
+    pub(crate) count: u64,
+    pub(crate) last: Vec<Rejection>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Rejection {
+    pub(crate) key: String,
+    /// Empty for a signal.
+    pub(crate) queue: String,
+    pub(crate) reason: String,
+}
+
+impl Children {
+    pub(crate) fn new(of: u32) -> Self {
+        Self { of, remaining: of, done: String::new(), queue: String::new() }
+    }
+
+    fn bits(&self) -> Vec<u8> {
+        let mut bits = STANDARD.decode(&self.done).unwrap_or_default();
+        bits.resize(self.of.div_ceil(8) as usize, 0);
+        bits
+    }
+
+    /// Marks a child as done. Returns false if it was done already.
+    pub(crate) fn mark(&mut self, index: u32) -> bool {
+        let mut bits = self.bits();
+        let is_new = !is_set(&bits, index);
+        bits[index as usize / 8] |= 1 << (index % 8);
+        self.remaining = self.of.saturating_sub(bits.iter().map(|byte| byte.count_ones()).sum());
+        self.done = STANDARD.encode(bits);
+        is_new
+    }
+
+    pub(crate) fn done(&self) -> u32 {
+        self.of.saturating_sub(self.remaining)
+    }
+
+    /// The first children that are not done.
+    pub(crate) fn missing(&self) -> Vec<u32> {
+        let bits = self.bits();
+        (0..self.of).filter(|index| !is_set(&bits, *index)).take(MISSING_MAX).collect()
+    }
+}
+
+fn is_set(bits: &[u8], index: u32) -> bool {
+    bits[index as usize / 8] & (1 << (index % 8)) != 0
+}
+
+impl Continuation {
+    pub(crate) fn of(join: &Join, due_ms: u64, namespace: String) -> Self {
+        Self { queue: join.queue.clone(), message: STANDARD.encode(&join.message), due_ms, namespace }
+    }
+
+    pub(crate) fn due_at(self, due_ms: u64) -> Self {
+        Self { due_ms, ..self }
+    }
+
+    pub(crate) fn message(&self) -> Bytes {
+        STANDARD.decode(&self.message).unwrap_or_default().into()
+    }
+}
+
+impl Record {
+    /// The children of a fan-in that has neither completed nor timed out.
+    pub(crate) fn open_children(&self) -> Option<&Children> {
+        match self {
+            Self::FanIn(children) | Self::TimedFanIn { children, .. } if children.remaining > 0 => {
+                Some(children)
+            }
+            _ => None,
+        }
+    }
+
+    /// When the state machine has to act on it; 0: never.
+    pub(crate) fn due_ms(&self) -> u64 {
+        match self {
+            Self::TimedFanIn { timeout: then, .. }
+            | Self::Waiting(then)
+            | Self::WaitingWithoutTimer(then) => then.due_ms,
+            _ => 0,
+        }
+    }
+}
+
+pub(crate) fn encode(value: &impl Serialize) -> Bytes {
+    // Strings and integers always serialise.
+    serde_json::to_vec(value).unwrap_or_default().into()
+}
+
+/// The record under a key.
+///
+/// Any user with a grant on the key can write it, so the parts that publish without a further check of
+/// permissions count only if the state machine wrote them.
+pub(crate) fn read(rows: &impl Read, namespace: u32, name: KvKey<'_>) -> Result<Found, StoreError> {
+    let Some(value) = row::get::<Value>(rows, &key::kv(namespace, name))? else { return Ok(Found::Nothing) };
+    Ok(match serde_json::from_slice(&value.value) {
+        Ok(Record::Relayed) => Found::Nothing,
+        Ok(record) if value.is_join => Found::Record(record),
+        Ok(Record::Waiting(then)) => Found::Record(Record::Waiting(then.due_at(0))),
+        Ok(Record::TimedFanIn { .. } | Record::WaitingWithoutTimer(_)) | Err(_) => Found::Other,
+        Ok(record) => Found::Record(record),
+    })
+}
+
+pub(crate) enum Found {
+    Nothing,
+    Record(Record),
+    /// A value that is no record.
+    Other,
+}
+
+impl Found {
+    /// The record, if the step fits it.
+    pub(crate) fn fitting(self, join: &Join) -> Result<Option<Record>, Refusal> {
+        let refuse = |problem: String| {
+            Err(Refusal::Invalid { field: STEP_FIELD, problem: format!("{:?} {problem}", join.key).into() })
+        };
+        let unfit = || refuse("holds a value that is no record of this step; use another name".into());
+        let record = match self {
+            Self::Nothing => return Ok(None),
+            Self::Other => return unfit(),
+            Self::Record(record) => record,
+        };
+        let of = match &record {
+            Record::FanIn(children)
+            | Record::TimedFanIn { children, .. }
+            | Record::ExpiredFanIn(children) => Some(children.of),
+            _ => None,
+        };
+        match (join.kind(), of) {
+            (JoinKind::Child | JoinKind::Timeout, Some(of)) if of != join.of => {
+                refuse(format!("was started with another number of children than {}", join.of))
+            }
+            (JoinKind::Child | JoinKind::Timeout, None) | (JoinKind::Wait | JoinKind::Signal, Some(_)) => {
+                unfit()
+            }
+            (JoinKind::Wait, None) if !matches!(record, Record::Early(_)) => {
+                refuse("has had a waiter already; use another name, or delete that key".into())
+            }
+            _ => Ok(Some(record)),
+        }
+    }
+}
+
+/// The index rows of a KV value. They have no values of their own.
+pub(crate) fn index_rows(namespace: u32, name: KvKey<'_>, value: &Value) -> Vec<Key> {
+    let record = value.is_join.then(|| serde_json::from_slice::<Record>(&value.value).ok()).flatten();
+    let Some(record) = record else { return Vec::new() };
+    let open = record.open_children().map(|children| key::open_fan_in(namespace, &children.queue, name));
+    let timer = (record.due_ms() != 0).then(|| key::deadline_join(record.due_ms(), namespace, name));
+    open.into_iter().chain(timer).collect()
+}
+
+pub(crate) fn rejections(rows: &impl Read, namespace: u32) -> Result<Rejections, StoreError> {
+    let value: Option<Value> = row::get(rows, &key::kv(namespace, KvKey::stored(REJECTED_KEY)?))?;
+    Ok(value.and_then(|value| serde_json::from_slice(&value.value).ok()).unwrap_or_default())
+}

@@ -1,0 +1,196 @@
+//! Decides between an event's signal and its waiter's timeout.
+//!
+//! A waiter's timer is its message, delayed, with the event's key as its id. It therefore has a status, and
+//! can be cancelled or purged. The timer stays with the record. If the message belongs to another partition,
+//! a deadline replaces the timer shortly before it is due.
+
+use quorate_terms::joins::{EVENT_HEADER, TIMEOUT_HEADER};
+
+use super::Decision;
+use super::home::{self, Encoded, Home, decode, with_header};
+use crate::command::{Join, JoinOutcome};
+use crate::error::Stop;
+use crate::ids;
+use crate::joins::{self, Continuation, Found, Record};
+use crate::limits::{JOIN_RETRY_MS, JOIN_TIMER_MARGIN_MS};
+use crate::message::Message;
+use crate::names::KvKey;
+use crate::ops::put::Writer;
+use crate::ops::{cancel, reschedule, split};
+use crate::reply::{Placed, Refusal};
+use crate::store::{Store, StoreError};
+use crate::tables::{QueueId, SubId, chunk};
+use crate::transit::Placing;
+use crate::tx::Tx;
+use crate::versions::JOINS;
+
+pub(super) fn wait<S: Store>(
+    tx: &mut Tx<'_, S>,
+    home: &mut Home,
+    join: &Join,
+    record: Option<Record>,
+) -> Result<Decision, Stop> {
+    let message = decode(join.message.clone());
+    if let Some(Record::Early(event)) = record {
+        return deliver(tx, home, &join.queue, message, &event);
+    }
+    let due_ms = tx.now_ms.saturating_add(join.timeout_ms.max(1));
+    let record = match set_timer(tx, home, join, message) {
+        Ok(is_elsewhere) => {
+            Record::Waiting(Continuation::of(join, if is_elsewhere { due_ms } else { 0 }, home.name()))
+        }
+        Err(Stop::Refused(_)) if home.is_accepted => {
+            Record::WaitingWithoutTimer(Continuation::of(join, due_ms, home.name()))
+        }
+        Err(stop) => return Err(stop),
+    };
+    Ok(Decision { record, outcome: JoinOutcome::Kept })
+}
+
+/// Stores the timer in this partition. Returns whether its message belongs to another.
+fn set_timer<S: Store>(
+    tx: &mut Tx<'_, S>,
+    home: &mut Home,
+    join: &Join,
+    message: Message,
+) -> Result<bool, Stop> {
+    let queue =
+        home.queue(&tx.rows, &join.queue)?.ok_or_else(|| Refusal::UnknownQueue(join.queue.clone()))?;
+    tx.queue(queue)?;
+    let homes = split::homes(tx, queue, Encoded::of(&message).messages(), false)?;
+    let is_elsewhere = homes.is_some_and(|homes| homes.each != [home.partition]);
+    let delay_ms = join.timeout_ms.max(1) + if is_elsewhere { JOIN_TIMER_MARGIN_MS } else { 0 };
+    let outer = std::mem::replace(&mut tx.placing, Placing::Chosen);
+    let positions = home::store(tx, queue, &Encoded::of(&Message { delay_ms, ..message }));
+    tx.placing = outer;
+    home.published = Some(Placed { queue: join.queue.clone(), positions: positions?, nth: 0 });
+    Ok(is_elsewhere)
+}
+
+pub(super) fn signal<S: Store>(
+    tx: &mut Tx<'_, S>,
+    home: &mut Home,
+    join: &Join,
+    record: Option<Record>,
+) -> Result<Decision, Stop> {
+    let (record, outcome) = match record {
+        None => (Record::Early(join.event.clone()), JoinOutcome::Kept),
+        Some(Record::Waiting(then)) => match take_timer(tx, home, &join.key, &then)? {
+            Some(message) => return deliver(tx, home, &then.queue, message, &join.event),
+            None => (Record::Late(join.event.clone()), JoinOutcome::Late),
+        },
+        Some(Record::WaitingWithoutTimer(then)) => {
+            return deliver(tx, home, &then.queue, decode(then.message()), &join.event);
+        }
+        Some(record @ Record::Late(_)) => (record, JoinOutcome::Late),
+        Some(record) => (record, JoinOutcome::Duplicate),
+    };
+    Ok(Decision { record, outcome })
+}
+
+fn deliver<S: Store>(
+    tx: &mut Tx<'_, S>,
+    home: &mut Home,
+    queue: &str,
+    message: Message,
+    event: &str,
+) -> Result<Decision, Stop> {
+    home.publish(tx, queue, &with_header(message, EVENT_HEADER, event))?;
+    Ok(Decision { record: Record::Delivered, outcome: JoinOutcome::Delivered })
+}
+
+/// Cancels the timer unless it is due or gone, and returns its message without the delay. The record's copy
+/// is not used, because anyone with a grant on the key could have written it.
+fn take_timer<S: Store>(
+    tx: &mut Tx<'_, S>,
+    home: &Home,
+    key: &str,
+    then: &Continuation,
+) -> Result<Option<Message>, Stop> {
+    let queue = match home.queue(&tx.rows, &then.queue) {
+        Ok(Some(queue)) => queue,
+        Ok(None) | Err(Stop::Refused(_)) => return Ok(None),
+        Err(failed) => return Err(failed),
+    };
+    let Some(position) = ids::position_of(tx, queue, key)? else { return Ok(None) };
+    for sub in tx.queue(queue)?.subs.clone() {
+        // Ticks are about to scan it.
+        if position >= tx.sub(SubId { queue, sub })?.seen_end(u64::MAX) {
+            return Err(Refusal::Postponed.into());
+        }
+    }
+    let runs = match reschedule::delayed(tx, queue, (position, "")) {
+        Ok((_, runs)) => runs,
+        Err(Stop::Refused(_)) => return Ok(None),
+        Err(failed) => return Err(failed),
+    };
+    let message = stored(tx, queue, position)?;
+    runs.iter().try_for_each(|(sub, run)| cancel::take_out(tx, *sub, run, position))?;
+    Ok(Some(Message { delay_ms: 0, deliver_at_ms: 0, ..message }))
+}
+
+fn stored<S: Store>(tx: &Tx<'_, S>, queue: QueueId, position: u64) -> Result<Message, StoreError> {
+    let chunk = chunk::holding(&tx.rows, queue, position)?;
+    let body = chunk::body(&tx.rows, queue, &chunk)?;
+    Ok(decode(chunk.stretch(&body, position, position + 1)?))
+}
+
+/// Sends the message of a timer to its own partition. A later signal finds no timer, and is late.
+pub(super) fn time_out<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    key: &str,
+    then: Continuation,
+) -> Result<Record, Stop> {
+    let mut home = Home::of_timeout(namespace, &then);
+    let due_ms = match take_timer(tx, &home, key, &then) {
+        Ok(Some(message)) => home.publish(tx, &then.queue, &message).map(|()| 0)?,
+        Ok(None) => 0,
+        Err(Stop::Refused(_)) => tx.now_ms.saturating_add(JOIN_RETRY_MS),
+        Err(failed) => return Err(failed),
+    };
+    Ok(Record::Waiting(then.due_at(due_ms)))
+}
+
+pub(super) fn time_out_without_timer<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    then: Continuation,
+) -> Result<Record, Stop> {
+    Home::of_timeout(namespace, &then).publish(tx, &then.queue, &decode(then.message()))?;
+    Ok(Record::Waiting(then.due_at(0)))
+}
+
+/// A relayed waiter whose name is taken can only time out. It loses its id, which belongs to the first one.
+pub(super) fn time_out_surplus_waiter<S: Store>(
+    tx: &mut Tx<'_, S>,
+    home: &mut Home,
+    join: &Join,
+    reason: &str,
+) -> Result<(), Stop> {
+    let message = Message { id: String::new(), delay_ms: join.timeout_ms, ..decode(join.message.clone()) };
+    home.publish(tx, &join.queue, &with_header(message, TIMEOUT_HEADER, reason))
+}
+
+/// If the message is a timer that a deadline replaces, moves that deadline. Returns when the message is due.
+pub(in crate::ops) fn reschedule_timer<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    position: u64,
+    due_ms: u64,
+) -> Result<u64, Stop> {
+    let name = tx.queue(queue)?.partitioning.as_ref().map(|row| row.name.clone());
+    let Some(name) = name.filter(|_| tx.version >= JOINS) else { return Ok(due_ms) };
+    let id = stored(tx, queue, position)?.id;
+    let Ok(key) = KvKey::of(&id) else { return Ok(due_ms) };
+    match joins::read(&tx.rows, queue.namespace, key)? {
+        Found::Record(Record::Waiting(then)) if then.due_ms != 0 && then.queue == name => {
+            let due_ms = due_ms.max(tx.now_ms);
+            let record = Record::Waiting(then.due_at(due_ms));
+            let waits_ms = due_ms - tx.now_ms;
+            super::write(tx, queue.namespace, &id, &record, waits_ms, Writer::Join { needs_quota: false })?;
+            Ok(due_ms.saturating_add(JOIN_TIMER_MARGIN_MS))
+        }
+        _ => Ok(due_ms),
+    }
+}

@@ -1,0 +1,135 @@
+//! Publishes the messages of joins in the partition that has their records.
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_terms::partitions;
+
+use crate::command::{Cargo, Parcel};
+use crate::error::Stop;
+use crate::joins::Continuation;
+use crate::message::{Header, Message, attributes};
+use crate::names::Name;
+use crate::ops::messages::Messages;
+use crate::ops::{append, split};
+use crate::reply::{Placed, PositionRun, Refusal};
+use crate::store::{Read, Store};
+use crate::tables::row::{StoredParcel, Transit};
+use crate::tables::{QueueId, key};
+use crate::tx::Tx;
+use crate::{lookup, transit};
+
+/// The partition in which a step is applied.
+pub(super) struct Home {
+    pub(super) id: u32,
+    /// The name of its namespace, without a partition.
+    namespace: String,
+    pub(super) partition: u32,
+    /// The step was confirmed earlier, so it can no longer be refused.
+    pub(super) is_accepted: bool,
+    /// Where the step's message went.
+    pub(super) published: Option<Placed>,
+}
+
+impl Home {
+    pub(super) fn new(id: u32, namespace: &str, is_accepted: bool) -> Self {
+        let (name, partition) = partitions::split(namespace);
+        let namespace = if name.is_empty() { "default" } else { name }.into();
+        Self { id, namespace, partition: partition.unwrap_or(0), is_accepted, published: None }
+    }
+
+    /// The partition in which a timeout is due.
+    pub(super) fn of_timeout(id: u32, then: &Continuation) -> Self {
+        Self::new(id, &then.namespace, true)
+    }
+
+    /// The partition's name, for [`Self::of_timeout`].
+    pub(super) fn name(&self) -> String {
+        partitions::bind(&self.namespace, self.partition)
+    }
+
+    /// What all its outboxes have in common.
+    pub(super) fn outbox(&self) -> Transit {
+        Transit { namespace: self.namespace.clone(), source: self.partition, ..Transit::default() }
+    }
+
+    pub(super) fn queue(&self, rows: &impl Read, name: &str) -> Result<Option<QueueId>, Stop> {
+        Ok(lookup::find_queue(rows, self.id, Name::queue("queue", name)?)?)
+    }
+
+    /// Publishes a message. If the step is accepted and the queue cannot take it now, it waits in an outbox.
+    pub(super) fn publish<S: Store>(
+        &mut self,
+        tx: &mut Tx<'_, S>,
+        queue: &str,
+        message: &Message,
+    ) -> Result<(), Stop> {
+        let encoded = Encoded::of(message);
+        let outbox = Transit { queue: queue.into(), cargo: Cargo::Unplaced.into(), ..self.outbox() };
+        let is_behind = self.is_accepted && tx.rows.get(&key::transit(self.id, &outbox))?.is_some();
+        let stored = match self.queue(&tx.rows, queue)? {
+            Some(id) if !is_behind => store(tx, id, &encoded),
+            None if !self.is_accepted && self.partition > 0 => {
+                let from = (self.id, self.namespace.as_str(), self.partition);
+                split::pass_to_first(tx, from, queue, encoded.messages()).map(|()| in_transit())
+            }
+            _ => Err(Refusal::UnknownQueue(queue.into()).into()),
+        };
+        let positions = match stored {
+            Err(Stop::Refused(_)) if self.is_accepted => {
+                let parcel = encoded.into_parcel();
+                transit::push(tx, self.id, outbox, StoredParcel { parcel, ..StoredParcel::default() })?;
+                in_transit()
+            }
+            stored => stored?,
+        };
+        self.published = Some(Placed { queue: queue.into(), positions, nth: 0 });
+        Ok(())
+    }
+}
+
+fn in_transit() -> Vec<PositionRun> {
+    vec![PositionRun { first_position: 0, count: 1, duplicate: false }]
+}
+
+pub(super) fn store<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    message: &Encoded,
+) -> Result<Vec<PositionRun>, Stop> {
+    message.messages().check_attributes(tx, queue)?;
+    Ok(append::plan(tx, queue, message.messages())?.carry_out(tx)?)
+}
+
+/// One message as a batch.
+pub(super) struct Encoded {
+    lengths: [u32; 1],
+    bytes: Bytes,
+    attributes: u32,
+}
+
+impl Encoded {
+    pub(super) fn of(message: &Message) -> Self {
+        let bytes = Bytes::from(message.encode_to_vec());
+        Self { lengths: [bytes.len() as u32], bytes, attributes: attributes(message) }
+    }
+
+    pub(super) fn messages(&self) -> Messages<'_> {
+        Messages::new(&self.lengths, &self.bytes, self.attributes, 0)
+    }
+
+    fn into_parcel(self) -> Parcel {
+        let Self { lengths, bytes, attributes } = self;
+        Parcel { lengths: lengths.into(), messages: bytes, attributes, ..Parcel::default() }
+    }
+}
+
+/// A message that was validated with its step.
+pub(super) fn decode(encoded: Bytes) -> Message {
+    Message::decode(encoded).unwrap_or_default()
+}
+
+pub(super) fn with_header(mut message: Message, name: &str, value: &str) -> Message {
+    message.headers.retain(|header| header.name != name);
+    message.headers.push(Header { name: name.into(), value: value.to_owned().into() });
+    message
+}

@@ -1,0 +1,184 @@
+//! Applies the steps of fan-ins and events. Since version 7.
+//!
+//! Every name has one record, in partition 0. Other partitions relay their steps there, atomically with the
+//! rest of their transaction. A record that an older client left in another partition is finished there.
+
+mod events;
+mod fan_in;
+mod home;
+
+use prost::Message as _;
+use quorate_simpoint::{Bug, planted};
+use quorate_terms::joins::{KEPT_MS, STEP_FIELD};
+use quorate_terms::partitions;
+
+pub(super) use self::events::reschedule_timer;
+use self::home::Home;
+use super::put::{self, Writer};
+use crate::command::{Cargo, Join, JoinKind, JoinOutcome, Parcel, Put, Transact};
+use crate::error::Stop;
+use crate::joins::{self, Found, Record, Rejection};
+use crate::message::Message;
+use crate::names::{KvKey, Name};
+use crate::reply::{Placed, Refusal, Transacted};
+use crate::store::{Store, StoreError};
+use crate::tables::key;
+use crate::tables::row::{StoredParcel, Transit};
+use crate::transit::Placing;
+use crate::tx::Tx;
+use crate::{lookup, quotas, transit, validate};
+
+/// Rejected steps that are listed.
+const REJECTIONS_KEPT: usize = 16;
+
+/// What a step makes of its record.
+struct Decision {
+    record: Record,
+    outcome: JoinOutcome,
+}
+
+/// Applies or relays the join with this index.
+pub(super) fn apply<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    command: &Transact,
+    index: usize,
+    done: &mut Transacted,
+) -> Result<(), Stop> {
+    let join = &command.joins[index];
+    let mut here = Home::new(namespace, &command.namespace, false);
+    let found = joins::read(&tx.rows, namespace, KvKey::of(&join.key)?)?;
+    let is_fan_in = matches!(join.kind(), JoinKind::Child | JoinKind::Timeout);
+    let stays = planted(if is_fan_in { Bug::FanInStaysLocal } else { Bug::EventStaysLocal });
+    let (outcome, version) = match found {
+        Found::Nothing if join.home != here.partition && !stays => {
+            (JoinOutcome::Relayed, relay(tx, &here, join)?)
+        }
+        found => decide(tx, &mut here, join, found)?,
+    };
+    let nth = (command.publish.len() + index) as u32;
+    done.published.extend(here.published.map(|placed| Placed { nth, ..placed }));
+    done.versions.push(version);
+    done.outcomes.push(outcome.into());
+    Ok(())
+}
+
+/// Returns the outcome, and the new version of the record.
+fn decide<S: Store>(
+    tx: &mut Tx<'_, S>,
+    home: &mut Home,
+    join: &Join,
+    found: Found,
+) -> Result<(JoinOutcome, u64), Stop> {
+    let record = found.fitting(join)?;
+    // A join that has begun can always finish.
+    let writer = Writer::Join { needs_quota: record.is_none() && !home.is_accepted };
+    let Decision { record, outcome } = match join.kind() {
+        JoinKind::Child => fan_in::child(tx, home, join, record)?,
+        JoinKind::Timeout => fan_in::set_timeout(tx.now_ms, home, join, record),
+        JoinKind::Wait => events::wait(tx, home, join, record)?,
+        JoinKind::Signal => events::signal(tx, home, join, record)?,
+    };
+    let waits_ms =
+        if join.kind() == JoinKind::Wait && outcome == JoinOutcome::Kept { join.timeout_ms } else { 0 };
+    Ok((outcome, write(tx, home.id, &join.key, &record, waits_ms, writer)?))
+}
+
+/// An incomplete fan-in stays. Any other record expires, after it has waited for `waits_ms`.
+fn write<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    key: &str,
+    record: &Record,
+    waits_ms: u64,
+    writer: Writer,
+) -> Result<u64, Stop> {
+    let ttl_ms = if record.open_children().is_some() { 0 } else { waits_ms + KEPT_MS };
+    let put = Put { key: key.into(), value: joins::encode(record), delete: false, ttl_ms };
+    put::write(tx, namespace, &put, writer)
+}
+
+/// Sends a step to its home. Returns the version of the record that notes this, or 0 in partition 0.
+fn relay<S: Store>(tx: &mut Tx<'_, S>, here: &Home, join: &Join) -> Result<u64, Stop> {
+    let to = Transit { target: join.home, cargo: Cargo::Joins.into(), ..here.outbox() };
+    transit::check_room(tx, here.id, &to)?;
+    let encoded = with_own_partition(tx, here, join)?.encode_to_vec();
+    let parcel =
+        Parcel { lengths: vec![encoded.len() as u32], messages: encoded.into(), ..Parcel::default() };
+    quotas::check_bytes(tx.namespace(here.id)?, join.message.len() as u64)?;
+    transit::push(tx, here.id, to, StoredParcel { parcel, ..StoredParcel::default() })?;
+    if here.partition == 0 {
+        return Ok(0);
+    }
+    // An older client would look for the record here, and start a second one.
+    write(tx, here.id, &join.key, &Record::Relayed, join.timeout_ms, Writer::Join { needs_quota: false })
+}
+
+/// A step's message without a key, id or partition stays in the step's partition, as its other messages do.
+fn with_own_partition<S: Store>(tx: &Tx<'_, S>, here: &Home, join: &Join) -> Result<Join, Stop> {
+    let mut message = Message::decode(join.message.clone()).unwrap_or_default();
+    let is_placed =
+        message.partition.is_some() || partitions::of_message(&message.key, &message.id, 1).is_some();
+    if join.kind() == JoinKind::Signal
+        || is_placed
+        || here.partition == 0
+        || lookup::find_queue(&tx.rows, here.id, Name::queue("queue", &join.queue)?)?.is_none()
+    {
+        return Ok(join.clone());
+    }
+    message.partition = Some(here.partition);
+    Ok(Join { message: message.encode_to_vec().into(), ..join.clone() })
+}
+
+/// Applies a step that another partition has accepted. One that does not fit its record is listed.
+pub(super) fn take_relayed<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: u32,
+    namespace: &str,
+    join: &Join,
+) -> Result<(), Stop> {
+    // Its source has validated it, but the partition that it added may have made its message longer.
+    let is_too_long = |refusal: &Refusal| matches!(refusal, Refusal::Invalid { field: "message", .. });
+    validate::join(join).or_else(|refusal| if is_too_long(&refusal) { Ok(()) } else { Err(refusal) })?;
+    let mut home = Home::new(id, namespace, true);
+    let found = joins::read(&tx.rows, id, KvKey::of(&join.key)?)?;
+    let reason = match tx.whole(|tx| decide(tx, &mut home, join, found)) {
+        Err(Stop::Refused(Refusal::Invalid { field: STEP_FIELD, problem })) => problem.to_string(),
+        decided => return decided.map(drop),
+    };
+    if join.kind() == JoinKind::Wait {
+        events::time_out_surplus_waiter(tx, &mut home, join, &reason)?;
+    }
+    let mut all = joins::rejections(&tx.rows, id)?;
+    all.count = all.count.saturating_add(1);
+    all.last.push(Rejection { key: join.key.clone(), queue: join.queue.clone(), reason });
+    all.last.drain(..all.last.len().saturating_sub(REJECTIONS_KEPT));
+    let put =
+        Put { key: joins::REJECTED_KEY.into(), value: joins::encode(&all), delete: false, ttl_ms: KEPT_MS };
+    put::write(tx, id, &put, Writer::Join { needs_quota: false }).map(drop)
+}
+
+/// Carries out the timeout that a deadline names. Writing the record removes the deadline.
+pub(super) fn time_out<S: Store>(tx: &mut Tx<'_, S>, deadline: &[u8]) -> Result<(), StoreError> {
+    let (id, name) = key::of_deadline_kv(deadline)?;
+    let Found::Record(record) = joins::read(&tx.rows, id, KvKey::stored(&name)?)? else {
+        return Err(StoreError(format!("{name:?} has a timeout but no record")));
+    };
+    let outer = std::mem::replace(&mut tx.placing, Placing::Passing);
+    let done = expire(tx, id, &name, record);
+    tx.placing = outer;
+    done.map_err(|stop| match stop {
+        Stop::Store(error) => error,
+        Stop::Refused(refusal) => StoreError(format!("the timeout of {name:?} was refused: {refusal}")),
+    })
+}
+
+fn expire<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: &str, record: Record) -> Result<(), Stop> {
+    let record = match record {
+        Record::TimedFanIn { children, timeout } => fan_in::time_out(tx, id, children, &timeout)?,
+        Record::Waiting(then) => events::time_out(tx, id, name, then)?,
+        Record::WaitingWithoutTimer(then) => events::time_out_without_timer(tx, id, then)?,
+        _ => return Err(StoreError(format!("{name:?} has a timeout but waits for nothing")).into()),
+    };
+    write(tx, id, name, &record, 0, Writer::Join { needs_quota: false }).map(drop)
+}

@@ -1,0 +1,52 @@
+//! Remembers how far partition 0 has taken the unplaced messages of the others. Since version 7.
+//!
+//! Such an outbox is named after its queue and outlives it, so the marker has to as well. Otherwise a new
+//! queue of that name would get the untrimmed messages again.
+
+use crate::command::Relay;
+use crate::store::{Read, Store, StoreError};
+use crate::tables::{Key, key, row};
+use crate::tx::Tx;
+
+/// Markers that are examined for removal whenever one is added. More than one keeps their number small.
+const EXAMINED: usize = 4;
+
+/// The number below which the partition has everything of the command's outbox.
+pub(super) fn next(rows: &impl Read, namespace: u32, command: &Relay) -> Result<u64, StoreError> {
+    let marker = number(rows, &key::passed(namespace, command.source, &command.queue))?;
+    Ok(marker.max(number(rows, &key::passed_floor(namespace, command.source))?))
+}
+
+pub(super) fn advance<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    command: &Relay,
+    next: u64,
+) -> Result<(), StoreError> {
+    let all = key::passed_floor(namespace, command.source);
+    let place = key::passed(namespace, command.source, &command.queue);
+    let before = number(&tx.rows, &place)?;
+    if next > before {
+        tx.rows.put(&place, row::of_u64(next))?;
+    }
+    if before != 0 {
+        return Ok(());
+    }
+    // The floor takes over from the markers that it covers: a relay of a deposed leader may still arrive.
+    let floor = command.floor.max(number(&tx.rows, &all)?);
+    let mut from = place.next();
+    for _ in 0..EXAMINED {
+        let Some((found, value)) = tx.rows.first(&from, &all.end())? else { break };
+        let found = Key::read(&found)?;
+        if row::to_u64(&value)? <= floor {
+            tx.rows.remove(&found, &value)?;
+            tx.rows.put(&all, row::of_u64(floor))?;
+        }
+        from = found.next();
+    }
+    Ok(())
+}
+
+fn number(rows: &impl Read, key: &Key) -> Result<u64, StoreError> {
+    rows.get(key)?.as_deref().map_or(Ok(0), row::to_u64)
+}

@@ -1,0 +1,72 @@
+//! Follows relayed parcels whose target has passed messages on to further partitions.
+
+use std::ops::Range;
+
+use super::error::ReadError;
+use super::transit::in_transit;
+use crate::command::{AvoidPartitions, Cargo, Relay};
+use crate::limits::ONWARD_QUESTION_MAX;
+use crate::lookup;
+use crate::names::Name;
+use crate::reply::Span;
+use crate::store::{Read, StoreError};
+use crate::tables::row::{self, Relayed, Via};
+use crate::tables::{Key, key};
+
+/// At the source: the first numbers of an outbox's parcels in a range, as many as one question takes.
+pub fn parcel_numbers(store: &impl Read, outbox: &[u8], range: Range<u64>) -> Result<Vec<u64>, StoreError> {
+    let place = Key::read(outbox)?;
+    let end = key::transit_order(&place, range.end);
+    let mut from = key::transit_order(&place, range.start);
+    let mut found = Vec::new();
+    while found.len() < ONWARD_QUESTION_MAX
+        && let Some((order, _)) = store.first(&from, &end)?
+    {
+        found.push(key::last_u64(&order)?);
+        from = Key::read(&order)?.next();
+    }
+    Ok(found)
+}
+
+/// A relayed parcel with messages that have not reached their last partition yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Onward {
+    /// Its first number at its source.
+    pub parcel: u64,
+    /// This shard's numbers for some of those messages.
+    pub span: Span,
+}
+
+/// At the target: which of these parcels of the command's outbox are still on their way.
+pub fn onward(store: &impl Read, outbox: &Relay, parcels: &[u64]) -> Result<Vec<Onward>, ReadError> {
+    let namespace = lookup::namespace(store, &outbox.namespace)?;
+    let earlier = taken_before_joins(store, namespace, outbox)?;
+    let mut found = Vec::new();
+    for parcel in parcels.iter().copied().take(ONWARD_QUESTION_MAX) {
+        let all = key::onwards(namespace, Via { source: outbox.source, number: parcel });
+        let first = store.first(&all, &all.end())?.map(|(place, _)| key::last_u64(&place)).transpose()?;
+        let span = first.map(|first| Span { first, last: first });
+        let span = span.or_else(|| earlier.filter(|marker| parcel < marker.next)?.onward);
+        found.extend(span.map(|span| Onward { parcel, span }));
+    }
+    Ok(found)
+}
+
+/// The outbox's marker from before version 7, while what it passed on is in transit.
+fn taken_before_joins(
+    store: &impl Read,
+    namespace: u32,
+    outbox: &Relay,
+) -> Result<Option<Relayed>, ReadError> {
+    let Ok(name) = Name::queue("queue", &outbox.queue) else { return Ok(None) };
+    let Some(queue) = lookup::find_queue(store, namespace, name)? else { return Ok(None) };
+    let marker: Option<Relayed> = row::get(store, &key::relayed(queue, outbox.source, Cargo::Unplaced))?;
+    let Some(span) = marker.and_then(|marker| marker.onward) else { return Ok(None) };
+    Ok(in_transit(store, span)?.and(marker))
+}
+
+/// The partitions of a namespace that messages without a key avoid.
+pub fn avoided(store: &impl Read, namespace: &str) -> Result<Vec<u32>, ReadError> {
+    let place = key::avoided(lookup::namespace(store, namespace)?);
+    Ok(row::get::<AvoidPartitions>(store, &place)?.unwrap_or_default().partitions)
+}

@@ -1,0 +1,21 @@
+//! Row keys for fan-ins and events.
+
+use twox_hash::XxHash3_64;
+
+use super::{Due, Key, Table};
+use crate::names::KvKey;
+
+/// Every [`open_fan_in`] of a queue.
+pub(crate) fn open_fan_ins(namespace: u32, queue: &str) -> Key {
+    Key::table(Table::OpenFanIn).u32(namespace).u64(XxHash3_64::oneshot(queue.as_bytes()))
+}
+
+pub(crate) fn open_fan_in(namespace: u32, queue: &str, key: KvKey<'_>) -> Key {
+    open_fan_ins(namespace, queue).raw(key.as_str().as_bytes())
+}
+
+/// It has the layout of [`super::deadline_kv`].
+pub(crate) fn deadline_join(time_ms: u64, namespace: u32, key: KvKey<'_>) -> Key {
+    let of_kind = Key::table(Table::Deadline).u64(time_ms).u8(Due::Join as u8);
+    of_kind.u32(namespace).raw(key.as_str().as_bytes())
+}

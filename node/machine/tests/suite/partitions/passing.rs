@@ -1,0 +1,156 @@
+//! Messages that pass through partition 0, and the rotation of messages without a key.
+
+use quorate_machine::command::{AvoidPartitions, Cargo, Relay, TrimRelayed};
+use quorate_machine::limits::STALLED_OUTBOX_MS;
+use quorate_machine::message::Message;
+use quorate_machine::read;
+use quorate_machine::reply::Refusal;
+use quorate_machine::tables::Table;
+use quorate_machine::versions::OUTBOXES;
+
+use super::{Cluster, assigned, bound, partitioned, plain, publish, transact};
+use crate::outbox::{delete, set_limit};
+
+/// Partition 3 lacks this queue.
+fn with_two_partitions() -> Cluster {
+    Cluster::with([partitioned(plain("mail"), 2)])
+}
+
+impl Cluster {
+    /// Publishes in partition 3, and has partition 0 take it. Nothing is trimmed.
+    fn pass(&mut self, queue: &str, messages: &[Message]) -> Relay {
+        self.ok(3, transact(&bound(3), queue, messages));
+        let outbox = self.outboxes(3).into_iter().find(|one| one.queue == queue).expect("it is in transit");
+        let relay = self.relay(&outbox, 0);
+        assert_eq!(self.deliver(0, &relay).1, None);
+        relay
+    }
+
+    /// Relays and trims what partition 0 has for one target.
+    fn forward_to(&mut self, target: u32) {
+        let relay = self.relay_of((0, target), Cargo::Placed);
+        assert_eq!(self.deliver(target, &relay).1, None);
+        self.ok(0, TrimRelayed { numbers: relay.parcels.iter().map(|parcel| parcel.number).collect() });
+    }
+
+    /// The indexes of the relay's parcels that have not reached their last partition.
+    fn pending(&self, relay: &Relay) -> Vec<usize> {
+        let numbers: Vec<u64> = relay.parcels.iter().map(|parcel| parcel.number).collect();
+        let onward = read::onward(self.store(0), relay, &numbers).expect("the namespace exists");
+        onward.iter().filter_map(|one| numbers.iter().position(|number| *number == one.parcel)).collect()
+    }
+
+    fn publish_without_key(&mut self, bodies: &str) {
+        for body in bodies.bytes() {
+            self.ok(0, publish("", "jobs", &[Message { body: vec![body].into(), ..Message::default() }]));
+        }
+    }
+
+    fn all_bodies(&self) -> Vec<String> {
+        (0..4).map(|at| self.bodies(at, "jobs")).collect()
+    }
+}
+
+#[test]
+fn recreated_queue_does_not_get_the_untrimmed_messages_again() {
+    for create in [plain("mail").into(), partitioned(plain("mail"), 2)] {
+        let mut cluster = Cluster::with([create.clone()]);
+        let relay = cluster.pass("mail", &assigned(0, "ab"));
+        cluster.ok(0, delete("mail"));
+        let end = relay.parcels[0].end();
+        assert_eq!(cluster.deliver(0, &relay), (end, None), "the source can trim without the queue");
+        cluster.ok(0, create);
+        cluster.ok(3, transact(&bound(3), "mail", &assigned(0, "c")));
+        cluster.drain();
+        assert_eq!(cluster.bodies(0, "mail"), "c");
+    }
+}
+
+#[test]
+fn markers_of_former_queues_are_removed_and_a_stale_relay_is_still_a_repeat() {
+    let mut cluster = Cluster::new();
+    let mut relays = Vec::new();
+    for name in (0..200).map(|number| format!("reply-{number}")) {
+        cluster.ok(0, plain(&name));
+        relays.push(cluster.pass(&name, &assigned(0, "a")));
+        cluster.drain();
+    }
+    let markers = cluster.store(0).rows().filter(|(key, _)| key[0] == Table::Passed as u8).count();
+    assert!(markers < 30, "{markers} markers");
+    for relay in relays {
+        cluster.deliver(0, &relay);
+        assert_eq!(cluster.bodies(0, &relay.queue), "a");
+    }
+}
+
+#[test]
+fn only_the_parcels_for_a_stalled_partition_stay_pending() {
+    for (stalled, healthy) in [(0, 1), (1, 0)] {
+        let mut cluster = with_two_partitions();
+        cluster.define(set_limit("mail", 1));
+        cluster.define(publish("", "mail", &assigned(stalled, "x")));
+        cluster.pass("mail", &assigned(stalled, "a"));
+        let relay = cluster.pass("mail", &assigned(healthy, "b"));
+        assert_eq!(cluster.pending(&relay), [0, 1]);
+        cluster.forward_to(healthy);
+        assert_eq!(cluster.pending(&relay), [0]);
+        assert_eq!(cluster.bodies(healthy, "mail"), "b");
+        cluster.ok(0, set_limit("mail", 9));
+        cluster.drain();
+        assert_eq!(cluster.pending(&relay), []);
+        assert_eq!(cluster.bodies(stalled, "mail"), "xa");
+    }
+}
+
+#[test]
+fn parcel_that_was_passed_on_in_version_6_is_taken_once_and_stays_pending() {
+    let mut cluster = with_two_partitions();
+    cluster.ok(3, transact(&bound(3), "mail", &assigned(1, "a")));
+    let old = Relay { floor: 0, ..cluster.relay_of((3, 0), Cargo::Unplaced) };
+    cluster.world(0).version = Some(OUTBOXES);
+    cluster.deliver(0, &old);
+    cluster.world(0).version = None;
+    let relay = cluster.pass("mail", &assigned(0, "b"));
+    cluster.forward_to(0);
+    assert_eq!(cluster.pending(&relay), [0]);
+    cluster.forward_to(1);
+    assert_eq!(cluster.pending(&relay), []);
+    assert_eq!(cluster.bodies(1, "mail"), "a");
+}
+
+#[test]
+fn messages_without_a_key_avoid_the_partitions_that_are_down() {
+    let mut cluster = Cluster::with([partitioned(plain("jobs"), 4)]);
+    let avoid =
+        |partitions: &[u32]| AvoidPartitions { namespace: "default".into(), partitions: partitions.into() };
+    cluster.ok(0, avoid(&[1, 3]));
+    cluster.publish_without_key("abcd");
+    cluster.ok(0, avoid(&[]));
+    cluster.publish_without_key("efg");
+    cluster.drain();
+    assert_eq!(cluster.all_bodies(), ["acf", "g", "bd", "e"]);
+}
+
+#[test]
+fn messages_without_a_key_avoid_a_stalled_outbox_until_it_moves_again() {
+    let mut cluster = Cluster::with([partitioned(plain("jobs"), 4)]);
+    cluster.ok(0, publish("", "jobs", &assigned(1, "x")));
+    cluster.world(0).after(STALLED_OUTBOX_MS);
+    cluster.publish_without_key("abcd");
+    cluster.drain();
+    cluster.publish_without_key("e");
+    cluster.drain();
+    assert_eq!(cluster.all_bodies(), ["ad", "xe", "b", "c"]);
+}
+
+#[test]
+fn messages_without_a_key_avoid_a_full_partition_0_and_are_refused_when_all_are_full() {
+    let mut cluster = Cluster::with([partitioned(plain("jobs"), 2), set_limit("jobs", 1)]);
+    cluster.ok(0, publish("", "jobs", &assigned(0, "x")));
+    cluster.publish_without_key("ab");
+    cluster.drain();
+    assert_eq!(cluster.bodies(1, "jobs"), "a");
+    cluster.world(0).after(STALLED_OUTBOX_MS);
+    let refused = cluster.run(0, publish("", "jobs", &[Message::default()]));
+    assert!(matches!(refused, Err(Refusal::QueueFull { .. })), "{refused:?}");
+}

@@ -1,0 +1,149 @@
+//! Finds the partition that has the record of a fan-in or an event, and asks it whether a step fits.
+//!
+//! That is partition 0, unless a client from before version 7 left the record in another. A shard that does
+//! not answer is skipped: the step then commits, and waits for partition 0.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{StreamExt as _, TryStreamExt as _};
+use prost::Message as _;
+use quorate_machine::command::{Cargo, Join, JoinKind, Parcel, Relay};
+use quorate_machine::message::Message;
+use quorate_machine::read::{self, ReadError};
+use quorate_machine::reply::Refusal;
+use quorate_machine::versions::JOINS;
+use quorate_raft::directory::RelayResponse;
+use quorate_terms::partitions::{bind, split, stored};
+use tokio::time::{Instant, timeout};
+
+use super::{Purpose, probe};
+use crate::service::error::{CommandError, Unavailable};
+use crate::service::produce::pack;
+use crate::service::served::Served;
+use crate::service::transactions::Transaction;
+use crate::service::{Context, Service};
+use crate::shards::{FIRST, Shard, ShardId};
+
+/// For all joins of a transaction.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
+/// A shard that did not answer is not asked for this long, so that its outage does not slow every step.
+const SKIPPED_FOR: Duration = Duration::from_secs(2);
+
+impl Service {
+    /// Checks the messages of a transaction's joins, and sets their homes.
+    pub(in crate::service) async fn prepare_joins(
+        &self,
+        context: &Context,
+        all: &mut Transaction,
+    ) -> Result<(), CommandError> {
+        let served = context.served()?;
+        let shard = &served.shard;
+        // The answers must not tell a stranger what exists.
+        context.permit_command(&all.outline(context.namespace()).into())?;
+        for join in all.joins.iter_mut().filter(|join| join.kind() != JoinKind::Signal) {
+            let mut messages = vec![std::mem::take(&mut join.message)];
+            context.principal().remove_false_user_ids(context.namespace(), &mut messages);
+            (_, join.message, _) = pack(&messages, shard)?;
+        }
+        if shard.replica.written_version() < JOINS {
+            // A data shard is about to follow shard 0. Otherwise proposing refuses the joins.
+            let is_raising = shard.id() != FIRST && self.0.directory.catalogue().layout.version >= JOINS;
+            return if is_raising { Err(Unavailable::NoQuorum.into()) } else { Ok(()) };
+        }
+        let each: Vec<_> =
+            all.joins.iter_mut().map(|join| self.find_home(served, context.namespace(), join)).collect();
+        let search = futures::stream::iter(each).buffer_unordered(probe::AT_ONCE).try_collect::<()>();
+        let found = timeout(SEARCH_TIMEOUT, search).await;
+        match found {
+            Ok(Err(refusal)) => probe::unless_committed(shard, all, refusal.into()).await,
+            Ok(Ok(())) | Err(_) => Ok(()),
+        }
+    }
+
+    async fn find_home(&self, served: &Served, namespace: &str, join: &mut Join) -> Result<(), Refusal> {
+        let own = split(namespace).1.unwrap_or(0);
+        // The state machine checks a step that stays in this partition.
+        let local = read::join_home(&served.shard.state().read(), namespace, &join.key).unwrap_or_default();
+        if local == Some(own) || own == 0 && local.is_some() {
+            join.home = local.unwrap_or(own);
+            return Ok(());
+        }
+        let mut answer = RelayResponse::default();
+        if own > 0 {
+            answer = self.ask_about(served, namespace, 0, join).await;
+        }
+        // A waiter ran in the partition of its message, which was also that of an older signal.
+        if answer.home.is_none() && join.kind() != JoinKind::Wait {
+            let each = self
+                .other_shards(namespace)
+                .into_values()
+                .map(|at| self.ask_about(served, namespace, at, join));
+            let others = futures::future::join_all(each).await;
+            answer = others.into_iter().find(|other| other.home.is_some()).unwrap_or(answer);
+        }
+        join.home = answer.home.unwrap_or(0);
+        probe::check(&answer, &join.queue)
+    }
+
+    /// A partition in each of the namespace's shards, except in that of partition 0.
+    fn other_shards(&self, namespace: &str) -> BTreeMap<ShardId, u32> {
+        let catalogue = self.0.directory.catalogue();
+        let first = bind(namespace, 0);
+        let prefix = format!("{}@", stored(&first));
+        let from = catalogue.placements.partition_point(|placement| placement.name < prefix);
+        let own =
+            catalogue.placements[from..].iter().take_while(|placement| placement.name.starts_with(&prefix));
+        let mut shards: BTreeMap<ShardId, u32> = own
+            .filter_map(|placement| Some((*placement.shards.first()?, split(&placement.name).1?)))
+            .collect();
+        shards.remove(&catalogue.shard_of(&first));
+        shards
+    }
+
+    /// Asks the shard of a partition. The answer is empty if it gives none.
+    async fn ask_about(
+        &self,
+        served: &Served,
+        namespace: &str,
+        partition: u32,
+        join: &Join,
+    ) -> RelayResponse {
+        let namespace = bind(namespace, partition);
+        let shard = self.0.directory.catalogue().shard_of(&namespace);
+        if served.relays.silent.lock().get(&shard).is_some_and(|at| at.elapsed() < SKIPPED_FOR) {
+            return RelayResponse::default();
+        }
+        let Message { id, key, priority, partition: assigned, .. } = probe::decode(&join.message);
+        let outline = Message { id, key, priority, partition: assigned, ..Message::default() };
+        let join = Join { message: outline.encode_to_vec().into(), ..join.clone() };
+        let messages = Bytes::from(join.encode_to_vec());
+        let parcels = vec![Parcel { lengths: vec![messages.len() as u32], messages, ..Parcel::default() }];
+        let command = Relay { namespace, cargo: Cargo::Joins.into(), parcels, ..Relay::default() };
+        let answer = timeout(probe::TIMEOUT, self.deliver(command, Purpose::Probe)).await;
+        answer.ok().and_then(Result::ok).unwrap_or_else(|| {
+            served.relays.silent.lock().insert(shard, Instant::now());
+            RelayResponse::default()
+        })
+    }
+}
+
+/// The asked shard's side.
+pub(super) async fn answer(shard: &Shard, command: &Relay) -> Result<RelayResponse, CommandError> {
+    let encoded = command.parcels.first().map(|parcel| parcel.messages.clone()).unwrap_or_default();
+    let join = Join::decode(encoded).map_err(|e| CommandError::Internal(e.to_string()))?;
+    let has_first = split(&command.namespace).1 == Some(0);
+    let (found, _) = shard
+        .read(|state| {
+            let home = read::join_home(state, &command.namespace, &join.key)?;
+            let checked = match home.or(has_first.then_some(0)) {
+                Some(home) => read::check_join(state, &bind(&command.namespace, home), &join),
+                None => Ok(()),
+            };
+            Ok::<_, ReadError>((home, checked))
+        })
+        .await?;
+    let (home, checked) = found?;
+    Ok(RelayResponse { home, ..probe::respond(checked.map(|()| RelayResponse::default()))? })
+}

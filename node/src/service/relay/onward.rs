@@ -1,0 +1,122 @@
+//! Relays what its target may pass on to further partitions.
+//!
+//! A publish is confirmed when its parcel is trimmed, so the source keeps a taken parcel until all its
+//! messages have arrived. It meanwhile sends later parcels, which may be for other partitions.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use quorate_machine::command::{Relay, TrimRelayed};
+use quorate_machine::limits::RELAY_PARCELS_MAX;
+use quorate_machine::read::{self, Outbound};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Purpose;
+use super::send::{RETRY_MAX, RETRY_MIN};
+use crate::service::Service;
+use crate::service::error::CommandError;
+use crate::service::served::Served;
+
+/// How long a target waits for what it passes on, before it answers that those parcels are pending.
+const ONWARD_WAIT: Duration = Duration::from_millis(250);
+/// Between two questions about pending parcels. It grows to [`RETRY_MAX`] while nothing changes.
+const FOLLOW_PAUSE_MIN: Duration = Duration::from_millis(50);
+
+impl Served {
+    /// Returns those of these parcels that are still on their way, once the unblocked ones have arrived.
+    pub(super) async fn await_onward(
+        &self,
+        outbox: &Relay,
+        parcels: &[u64],
+    ) -> Result<Vec<u64>, CommandError> {
+        let mut changes = self.shard.hub.transit_changes();
+        let deadline = Instant::now() + ONWARD_WAIT;
+        loop {
+            let onward = read::onward(&self.shard.state().read(), outbox, parcels)?;
+            let is_moving = onward.iter().any(|one| matches!(self.is_blocked(one.span), Ok(false)));
+            if !is_moving || Instant::now() >= deadline {
+                return Ok(onward.into_iter().map(|one| one.parcel).collect());
+            }
+            // An outbox becomes blocked without a change of the state.
+            drop(timeout(RETRY_MIN, changes.changed()).await);
+        }
+    }
+
+    /// Returns whether the parcels are trimmed.
+    pub(super) async fn trim(&self, numbers: &[u64]) -> bool {
+        for some in numbers.chunks(RELAY_PARCELS_MAX) {
+            let command = TrimRelayed { numbers: some.to_vec() }.into();
+            if !matches!(self.shard.proposer.propose(command).await, Ok(Ok(_))) {
+                sleep(RETRY_MIN).await;
+                return false;
+            }
+        }
+        true
+    }
+}
+
+impl Service {
+    /// Returns when the outbox is empty.
+    pub(super) async fn drain_passed_on(&self, served: &Served, outbox: &Outbound) {
+        // The target has taken every parcel below this number.
+        let taken = AtomicU64::new(0);
+        tokio::select! {
+            biased;
+            () = self.send_new(served, outbox, &taken) => {}
+            () = self.follow_taken(served, outbox, &taken) => {}
+        }
+    }
+
+    async fn send_new(&self, served: &Served, outbox: &Outbound, taken: &AtomicU64) {
+        let mut changes = served.shard.hub.transit_changes();
+        let from =
+            |first| read::waiting_from(&served.shard.state().read(), &outbox.key, first).unwrap_or_default();
+        loop {
+            changes.mark_unchanged();
+            let new = from(taken.load(Ordering::Relaxed));
+            if new.is_empty() {
+                if served.is_empty(outbox) || changes.changed().await.is_err() {
+                    return;
+                }
+                continue;
+            }
+            let numbers = new.iter().map(|parcel| parcel.numbers.start).collect();
+            let sent = self.send(served, outbox, outbox.target, numbers).await;
+            let whole = &new[..new.partition_point(|parcel| parcel.numbers.end <= sent.next)];
+            let starts = whole.iter().map(|parcel| parcel.numbers.start);
+            let arrived = Vec::from_iter(starts.filter(|number| !sent.pending.contains(number)));
+            if let Some(last) = whole.last()
+                && served.trim(&arrived).await
+            {
+                taken.store(last.numbers.end, Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// Asks about the taken parcels page by page, and trims those that have arrived. Never returns.
+    async fn follow_taken(&self, served: &Served, outbox: &Outbound, taken: &AtomicU64) {
+        let mut first = 0;
+        let mut end = 0;
+        let mut changed_at = Instant::now();
+        loop {
+            sleep(changed_at.elapsed().clamp(FOLLOW_PAUSE_MIN, RETRY_MAX)).await;
+            if std::mem::replace(&mut end, taken.load(Ordering::Relaxed)) != end {
+                changed_at = Instant::now();
+            }
+            let page = |first| read::parcel_numbers(&served.shard.state().read(), &outbox.key, first..end);
+            let mut numbers = page(first).unwrap_or_default();
+            if numbers.is_empty() {
+                numbers = page(0).unwrap_or_default();
+            }
+            let Some(last) = numbers.last() else { continue };
+            first = last + 1;
+            let question = read::relay(&served.shard.state().read(), outbox, outbox.target, &[]);
+            let answer = self.deliver(question.unwrap_or_default(), Purpose::Follow(numbers.clone())).await;
+            let Ok(answer) = answer else { continue };
+            numbers.retain(|number| answer.pending.binary_search(number).is_err());
+            if !numbers.is_empty() && served.trim(&numbers).await {
+                changed_at = Instant::now();
+            }
+        }
+    }
+}

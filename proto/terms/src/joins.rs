@@ -1,0 +1,21 @@
+//! Fan-ins and events. Each has a record in the KV of its namespace's first partition.
+
+/// The keys of fan-ins begin with this.
+pub const FAN_IN_PREFIX: &str = "fan-in/";
+/// The keys of events begin with this. A waiter's message has its event's key as its id.
+pub const EVENT_PREFIX: &str = "event/";
+/// The header in which a waiter's message carries its event, as JSON.
+pub const EVENT_HEADER: &str = "quorate-event";
+/// The header of a message that a timeout has published. Its value says what was missing.
+pub const TIMEOUT_HEADER: &str = "quorate-timeout";
+/// The field that the refusal names when a step does not fit its record.
+pub const STEP_FIELD: &str = "step";
+
+/// Children of one fan-in.
+pub const CHILDREN_MAX: u32 = 100_000;
+/// An event's JSON, in bytes. It has to fit in a header.
+pub const EVENT_BYTES_MAX: usize = 4096;
+/// An encoded message that a record keeps until its event or timeout, in bytes.
+pub const KEPT_MESSAGE_BYTES_MAX: usize = 48 * 1024;
+/// How long a finished record recognises repeats, and how long an event waits for its waiter.
+pub const KEPT_MS: u64 = 7 * 86_400_000;

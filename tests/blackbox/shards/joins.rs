@@ -1,0 +1,78 @@
+//! Fan-ins and events across shards, with records from before format version 7.
+
+use std::time::Duration;
+
+use base64::Engine as _;
+use prost::Message as _;
+use quorate_client::{Client, Message, QueueSettings, StepOutcome, SubscriptionSettings};
+use serde_json::json;
+use tokio::time::timeout;
+
+use crate::harness::{Cluster, runtime, s};
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// Creates the queue `then`, with a shard for each of its three partitions.
+pub async fn create_queue(client: &Client) {
+    let queues = client.queues();
+    let created =
+        queues.create_partitioned("then", 3, 0, SubscriptionSettings::default(), QueueSettings::default());
+    created.await.expect("a queue");
+}
+
+/// Writes what a client of format version 6 writes in a partition: the waiter of the event `paid-N`, and the
+/// first of two children of the fan-in `lines-N`.
+pub async fn begin_as_before_version_7(client: &Client, partition: u32) {
+    let id = format!("event/paid-{partition}");
+    let stored = quorate_machine::message::Message {
+        id: id.clone(),
+        body: partition.to_string().into(),
+        content_type: "application/json".into(),
+        partition: Some(partition),
+        ..Default::default()
+    };
+    let message = base64::engine::general_purpose::STANDARD.encode(stored.encode_to_vec());
+    let timer = Message::new(partition).id(&id).partition(partition).delay(DAY);
+    let steps = client.partition(partition).transaction().publish(&client.queue::<u32>("then"), timer);
+    let steps = steps.put_json(&id, &json!({ "waiting": { "queue": "then", "message": message } }));
+    let first_child = json!({ "fan_in": { "of": 2, "remaining": 1, "done": "AQ==" } });
+    steps.put_json(&format!("fan-in/lines-{partition}"), &first_child).commit().await.expect("a commit");
+}
+
+/// Sends the missing steps of [`begin_as_before_version_7`] through a client. Returns their outcomes.
+pub async fn finish(client: &Client, partition: u32) -> Vec<StepOutcome> {
+    let then = client.queue::<u32>("then");
+    let steps = client.transaction().signal(&format!("paid-{partition}"), &"ok");
+    let steps = steps.fan_in(&format!("lines-{partition}"), (1, 2), &then, 10 + partition);
+    steps.commit_with_outcomes().await.expect("a commit").1
+}
+
+/// Consumes this many messages of `then`, none of which may have timed out, and returns them in order of value.
+pub async fn continued(client: &Client, count: usize) -> Vec<u32> {
+    let mut consumer = client.queue::<u32>("then").consumer().attach().await.expect("a consumer");
+    let mut values = Vec::new();
+    while values.len() < count {
+        let next = timeout(s(60), consumer.next()).await.expect("a message in time");
+        let delivery = next.expect("no end").expect("a delivery");
+        assert!(!delivery.timed_out());
+        values.push(delivery.value);
+        delivery.ack().await.expect("it is held");
+    }
+    values.sort_unstable();
+    values
+}
+
+#[test]
+fn steps_find_the_records_that_an_older_client_left_in_other_shards() {
+    let cluster = Cluster::start(1, &[]);
+    let client = cluster.client(s(120));
+    runtime().block_on(async {
+        create_queue(&client).await;
+        for (partition, from) in [(0, client.partition(2)), (1, client.clone()), (2, client.partition(1))] {
+            begin_as_before_version_7(&client, partition).await;
+            assert_eq!(finish(&from, partition).await, [StepOutcome::Relayed; 2]);
+        }
+        assert_eq!(continued(&client, 6).await, [0, 1, 2, 10, 11, 12]);
+        assert_eq!(client.queues().stat("then", "").await.expect("it exists").length, 0);
+    });
+}
