@@ -83,6 +83,7 @@ impl Client {
         let (place, report) = (delivery.place(), crate::json::encode(progress).map_err(Error::Encode)?);
         let Some(renewal) = delivery.renewal() else { return Ok(()) };
         let mut transaction = self.transaction();
+        transaction.jobs.clear();
         transaction.leases.add(delivery);
         let range = v1::SettleRange {
             first_position: delivery.position,

@@ -29,7 +29,7 @@ use crate::subscriptions::Subscriptions;
 use crate::tls::Tls;
 use crate::topology::Topology;
 use crate::trace::{ScopeTracer, Tracer};
-use crate::transaction::Transaction;
+use crate::transaction::{JobLease, Transaction};
 use crate::users::Users;
 use crate::worker::Job;
 
@@ -47,9 +47,15 @@ use crate::worker::Job;
 #[derive(Clone)]
 pub struct Client {
     core: Core,
+    /// The lease that the transactions of [`Job::local`] require.
+    job: Option<JobLease>,
 }
 
 impl Client {
+    fn of(core: Core) -> Self {
+        Self { core, job: None }
+    }
+
     /// Starts building a client.
     pub fn builder() -> ClientBuilder {
         ClientBuilder {
@@ -129,7 +135,7 @@ impl Client {
     pub fn in_namespace(&self, namespace: impl Into<String>) -> Self {
         let calls = self.core.calls.in_namespace(&namespace.into());
         // Transactions have a session, and that is of a namespace.
-        Self { core: Core::new(calls, Arc::clone(&self.core.tracer)) }
+        Self::of(Core::new(calls, Arc::clone(&self.core.tracer)))
     }
 
     /// Returns a client that is bound to one partition of the namespace. It consumes, reads and counts only
@@ -148,7 +154,7 @@ impl Client {
     /// ```
     #[must_use]
     pub fn partition(&self, partition: u32) -> Self {
-        Self { core: self.core.partition(partition) }
+        Self { core: self.core.partition(partition), job: self.job.clone() }
     }
 
     /// The partition that this client is bound to, if any.
@@ -159,7 +165,7 @@ impl Client {
     /// Returns a client for the whole namespace.
     #[must_use]
     pub fn unbound(&self) -> Self {
-        Self { core: self.core.unbound() }
+        Self::of(self.core.unbound())
     }
 
     /// Returns a client that is bound to the partition of a delivery, or this one if its queue has none. See
@@ -213,7 +219,9 @@ impl Client {
 
     /// Starts building a transaction.
     pub fn transaction(&self) -> Transaction {
-        Transaction::new(self.core.clone())
+        let mut transaction = Transaction::new(self.core.clone());
+        transaction.jobs.extend(self.job.clone());
+        transaction
     }
 
     /// Starts building a resumable, exactly-once copy of one queue's stored messages to another queue.
@@ -254,12 +262,13 @@ impl Client {
 impl<T> Job<T> {
     /// Returns the worker's client.
     pub fn client(&self) -> Client {
-        Client { core: self.core().clone() }
+        Client::of(self.core().clone())
     }
 
     /// Returns a client that is bound to this message's partition, or the worker's client if the queue has no
     /// partitions. Use it for KV keys that belong to the message's key. A transaction of [`Job::client`]
     /// cannot write keys beside a partitioned message, because a shared key would become one per partition.
+    /// Its transactions require the lease, like those of [`Job::transaction`].
     ///
     /// ```no_run
     /// # use quorate_client::{Error, Job, Transaction};
@@ -272,7 +281,7 @@ impl<T> Job<T> {
     /// }
     /// ```
     pub fn local(&self) -> Client {
-        self.client().local_to(self)
+        Client { job: JobLease::of(self), ..self.client().local_to(self) }
     }
 
     /// Creates a job for unit-testing a handler; assert on the handler's return value. If the handler calls
@@ -298,7 +307,7 @@ impl<T> Job<T> {
     /// ```
     #[doc(alias = "mock")]
     pub fn by_hand(client: &Client, delivery: Delivery<T>) -> Self {
-        Self::new(Arc::new(delivery), client.core.clone())
+        Self::new(Arc::new(delivery), client.core.clone()).0
     }
 }
 
@@ -434,6 +443,6 @@ impl ClientBuilder {
         let namespace: Arc<str> = self.namespace.into();
         let router = Arc::new(Router::new(first, Target::Namespace(namespace.clone())));
         let calls = Caller { router, namespace, timeout: self.timeout };
-        Ok(Client { core: Core::new(calls, self.tracer) })
+        Ok(Client::of(Core::new(calls, self.tracer)))
     }
 }

@@ -59,8 +59,9 @@ pub enum Error {
         position: u64,
     },
     /// The request was sent but got no response, so it may or may not have been applied. For messages, reopen
-    /// the producer session by name and check `last_seq`.
-    #[error("outcome unknown, the request may or may not have been applied: {cause}")]
+    /// the producer session by name and check `last_seq`. If [`Error::is_committed`], it was applied, and only
+    /// its arrival in another partition is unconfirmed.
+    #[error("{}", unconfirmed(cause))]
     Unknown {
         /// The reason there was no response, or the error of a later attempt.
         cause: Box<Error>,
@@ -146,7 +147,7 @@ impl Error {
             Self::SettleUnknown { .. } => {
                 "the message may be redelivered; fence side effects with its lease token".into()
             }
-            Self::Unknown { .. } if self.reason() == Some(&Reason::InTransit) => {
+            Self::Unknown { .. } if self.is_committed() => {
                 "do not repeat it: it is committed, and arrives when its partition is available".into()
             }
             Self::Unknown { .. } => {
@@ -195,6 +196,12 @@ impl Error {
     pub fn partitions(&self) -> Option<u32> {
         let details = self.details().filter(|_| self.reason() == Some(&Reason::PartitionRequired))?;
         details.get("partitions")?.parse().ok().filter(|count| (1..=PARTITIONS_MAX).contains(count))
+    }
+
+    /// Whether the request is committed, but did not reach another partition within the timeout. It arrives
+    /// when that partition is available, so do not repeat it.
+    pub fn is_committed(&self) -> bool {
+        self.reason() == Some(&Reason::InTransit)
     }
 
     /// As the cause of an outcome that is not known.
@@ -360,6 +367,13 @@ pub enum Unmet {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.message.is_empty() { f.write_str(self.reason.as_str()) } else { f.write_str(&self.message) }
+    }
+}
+
+fn unconfirmed(cause: &Error) -> String {
+    match cause.is_committed() {
+        true => cause.to_string(),
+        false => format!("outcome unknown, the request may or may not have been applied: {cause}"),
     }
 }
 

@@ -305,6 +305,10 @@ pub struct Receipt {
     /// Queue positions of the messages, in sequence order starting at first_seq.
     #[prost(message, repeated, tag = "2")]
     pub positions: ::prost::alloc::vec::Vec<PositionRun>,
+    /// If a message was relayed: the current number of partitions of the queue in
+    /// OpenProducer.queue, or 0 if that is unknown.
+    #[prost(uint32, tag = "3")]
+    pub partitions: u32,
 }
 /// `count` consecutive positions. A message that was relayed to another partition
 /// has a run of its own, with position 0.
@@ -4845,6 +4849,9 @@ pub struct TransactRequest {
     /// Applies to batches for the queue "$exchanges"; see the Topology service.
     #[prost(enumeration = "Tolerance", tag = "12")]
     pub tolerance: i32,
+    /// Older servers ignore it.
+    #[prost(enumeration = "Arrival", tag = "20")]
+    pub arrival: i32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Require {
@@ -5007,6 +5014,9 @@ pub struct TransactResponse {
     /// The same for messages that a queue rejected.
     #[prost(uint32, repeated, tag = "5")]
     pub rejected: ::prost::alloc::vec::Vec<u32>,
+    /// Some messages may not have reached their partitions yet; see Arrival.
+    #[prost(bool, tag = "20")]
+    pub in_transit: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Placed {
@@ -5094,6 +5104,40 @@ pub struct AwaitKvResponse {
     /// Raft log index of the state that this response reflects.
     #[prost(uint64, tag = "2")]
     pub applied_index: u64,
+}
+/// Whether the response waits for messages that are relayed to other partitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Arrival {
+    /// It waits for up to 2 s, and then fails with IN_TRANSIT.
+    Unspecified = 0,
+    /// It waits for up to 2 s, but not for a partition that is known to be down or
+    /// full. It then succeeds with `in_transit`.
+    UnlessBlocked = 1,
+    /// It does not wait, and succeeds with `in_transit`.
+    Skip = 2,
+}
+impl Arrival {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "ARRIVAL_UNSPECIFIED",
+            Self::UnlessBlocked => "ARRIVAL_UNLESS_BLOCKED",
+            Self::Skip => "ARRIVAL_SKIP",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ARRIVAL_UNSPECIFIED" => Some(Self::Unspecified),
+            "ARRIVAL_UNLESS_BLOCKED" => Some(Self::UnlessBlocked),
+            "ARRIVAL_SKIP" => Some(Self::Skip),
+            _ => None,
+        }
+    }
 }
 /// Which messages to exchanges are skipped and reported, instead of rejecting
 /// the transaction.

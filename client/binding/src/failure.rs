@@ -32,6 +32,7 @@ pub(crate) fn describe(error: &Error) -> Value {
 /// The server's reason, or one of the client's own.
 fn reason(error: &Error) -> &str {
     match error {
+        _ if error.is_committed() => "IN_TRANSIT",
         Error::Refused(refusal) if refusal.reason != Reason::Unknown => refusal.reason.as_str(),
         Error::Refused(_) | Error::Unknown { .. } | Error::SettleUnknown { .. } => "OUTCOME_UNKNOWN",
         Error::Config(_) => "CONFIG",

@@ -33,7 +33,7 @@ pub(super) struct Lease {
     pub(super) position: u64,
     pub(super) key: Bytes,
     pub(super) due: Due,
-    /// A transaction has settled it. Noted only for a partitioned queue.
+    /// A transaction has settled it.
     pub(super) is_committed: bool,
 }
 
@@ -143,6 +143,15 @@ impl State {
             self.held.insert(token, lease);
             self.look_no_later_than(due.early);
             return Some(waiting);
+        }
+    }
+
+    /// The lane of a message with this key, if it has one.
+    pub(super) fn lane(&self, key: &Bytes) -> Option<Bytes> {
+        match self.order {
+            v1::Order::Total => Some(Bytes::new()),
+            v1::Order::Key if !key.is_empty() => Some(key.clone()),
+            _ => None,
         }
     }
 

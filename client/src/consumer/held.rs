@@ -63,6 +63,7 @@ impl Common {
 }
 
 /// A lease that a transaction settles. It may outlive the delivery.
+#[derive(Clone)]
 pub(crate) struct PendingAck {
     shared: Arc<Shared>,
     token: u64,
@@ -71,6 +72,22 @@ pub(crate) struct PendingAck {
 impl PendingAck {
     pub(crate) fn committed(&self) {
         self.shared.committed(self.token);
+    }
+
+    pub(crate) fn is_committed(&self) -> bool {
+        self.shared.is_committed(self.token)
+    }
+
+    pub(crate) fn is(&self, other: &Self) -> bool {
+        self.token == other.token && Arc::ptr_eq(&self.shared, &other.shared)
+    }
+
+    pub(crate) fn token(&self) -> u64 {
+        self.token
+    }
+
+    pub(crate) fn place(&self) -> &Place {
+        &self.shared.place
     }
 
     /// Tells its consumer that a queue has partitions now.

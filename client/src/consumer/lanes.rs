@@ -24,6 +24,11 @@ impl<T> Delivery<T> {
         shared.occupy(&self.meta.key).map(|key| Lane(shared.clone(), key))
     }
 
+    /// Whether later messages have to wait for it.
+    pub(crate) fn has_lane(&self) -> bool {
+        self.lease.shared().has_lane(&self.meta.key)
+    }
+
     /// Whether the lease is known to be lost.
     pub(crate) fn is_lost(&self) -> bool {
         self.lease.shared().is_lost(self.token)

@@ -155,13 +155,13 @@ impl Shared {
     /// after the other. `None`: it has none.
     pub(super) fn occupy(&self, key: &Bytes) -> Option<Bytes> {
         let mut state = self.state.lock();
-        let lane = match state.order {
-            v1::Order::Total => Bytes::new(),
-            v1::Order::Key if !key.is_empty() => key.clone(),
-            _ => return None,
-        };
+        let lane = state.lane(key)?;
         state.busy.insert(lane.clone());
         Some(lane)
+    }
+
+    pub(super) fn has_lane(&self, key: &Bytes) -> bool {
+        self.state.lock().lane(key).is_some()
     }
 
     /// The lane's next message may be handed out.
@@ -386,12 +386,14 @@ impl Shared {
     pub(super) fn committed(&self, token: u64) {
         let mut state = self.state.lock();
         state.resent.commit(token);
-        if self.place.partition.get().is_some()
-            && let Some(lease) = state.held.get_mut(&token)
-        {
+        if let Some(lease) = state.held.get_mut(&token) {
             lease.is_committed = true;
             self.signal.load_changed();
         }
+    }
+
+    pub(super) fn is_committed(&self, token: u64) -> bool {
+        self.state.lock().held.get(&token).is_some_and(|lease| lease.is_committed)
     }
 
     pub(super) fn connected(&self) -> bool {

@@ -443,7 +443,7 @@ impl Actor {
         self.absorb();
         if let Some(transit) = self.transit.take().filter(|_| error.is_out_of_time() || error.is_no_leader())
         {
-            self.ledger.fail_sent(&transit);
+            self.ledger.fail_in_transit(&transit);
         }
         self.ledger.fail(error);
         if let Some(closing) = self.closing.take() {

@@ -315,9 +315,12 @@ impl Ledger {
         Some(taken)
     }
 
-    /// Ends what was sent as unknown, with this cause.
-    pub(super) fn fail_sent(&mut self, cause: &Error) {
-        while let Some(batch) = self.batches.pop_front_if(|batch| batch.ever_sent) {
+    /// Ends the batches that are stored but in transit: the oldest, about which the server said so, and those
+    /// that the session had when it was last opened.
+    pub(super) fn fail_in_transit(&mut self, cause: &Error) {
+        let last = self.batches.front().map_or(0, |oldest| oldest.first_seq).max(self.stored);
+        while let Some(batch) = self.batches.pop_front_if(|batch| batch.ever_sent && batch.first_seq <= last)
+        {
             batch.items.into_iter().for_each(|item| drop(item.reply.send(Err(cause.clone().unknown()))));
         }
     }

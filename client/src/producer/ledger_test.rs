@@ -34,7 +34,8 @@ fn sent(ledger: &mut Ledger) -> Vec<(u64, Vec<String>)> {
 }
 
 fn receipt(first_seq: u64, first_position: u64, count: u32) -> v1::Receipt {
-    v1::Receipt { first_seq, positions: vec![v1::PositionRun { first_position, count, duplicate: false }] }
+    let positions = vec![v1::PositionRun { first_position, count, duplicate: false }];
+    v1::Receipt { first_seq, positions, partitions: 0 }
 }
 
 fn invalid() -> Error {
@@ -67,6 +68,7 @@ fn publish_confirmation_gives_each_message_in_the_batch_its_position() {
     let (mut ledger, mut answers) = filled(3, &["a", "b", "c", "d"]);
     sent(&mut ledger);
     let freed = ledger.confirm(&v1::Receipt {
+        partitions: 0,
         first_seq: 11,
         positions: vec![
             v1::PositionRun { first_position: 5, count: 1, duplicate: true },

@@ -4,6 +4,7 @@
 //! which fences requests still in flight. The retry then either returns the result of the first attempt or is
 //! the only one applied.
 
+mod arrival;
 mod stream;
 
 use std::collections::BTreeSet;
@@ -15,6 +16,7 @@ use quorate_proto::v1;
 use quorate_simpoint::{Bug, planted};
 use quorate_terms::limits::TRANSACTIONS_UNACKED_MAX;
 use tokio::sync::{Mutex as AsyncMutex, Notify};
+use tokio::time::Instant;
 use tonic::Status;
 
 use crate::calls::Caller;
@@ -23,6 +25,7 @@ use crate::error::{Error, Reason};
 use crate::random::Random;
 use crate::router::{ATTEMPT_FIRST, Link};
 use crate::status::{Verdict, in_transit, judge};
+use arrival::Wait;
 
 /// How long the cluster remembers the session without use, in milliseconds: longer than anybody goes on
 /// trying.
@@ -42,7 +45,11 @@ pub(crate) struct Session {
     open: AsyncMutex<Option<Open>>,
     numbers: Mutex<Numbers>,
     freed: Notify,
+    /// A transaction is waiting for a number.
+    crowded: Notify,
     commits: stream::Commits,
+    /// A stream answers in order, so transactions that never wait for a relay have their own.
+    prompt_commits: stream::Commits,
 }
 
 #[derive(Clone)]
@@ -92,6 +99,14 @@ struct Attempts {
     in_transit: bool,
 }
 
+/// A transaction with its number.
+struct Numbered<'a> {
+    request: &'a v1::TransactRequest,
+    seq: u64,
+    wait: Wait,
+    attempts: Mutex<Attempts>,
+}
+
 impl Session {
     /// Carries a transaction out, once.
     pub(crate) async fn transact(
@@ -107,10 +122,47 @@ impl Session {
                 return Err(Error::OutOfTime { waited: calls.timeout, last });
             }
         };
-        let attempts = Mutex::new(Attempts::default());
-        let attempt = |channel, link| self.attempt((channel, link), calls, request, number.seq, &attempts);
-        let may_relay = calls.bound().is_some() && !request.publish.is_empty();
+        let wait = Wait::of(request);
+        let transaction = Numbered { request, seq: number.seq, wait, attempts: Mutex::default() };
+        let may_relay = wait != Wait::Never && calls.bound().is_some() && !request.publish.is_empty();
         let patience = if may_relay { ATTEMPT_RELAYED } else { ATTEMPT_FIRST };
+        let done = self.call(calls, &transaction, deadline, patience).await?;
+        if !done.in_transit || matches!(wait, Wait::Never | Wait::UnlessBlocked) {
+            return Ok(done);
+        }
+        // The repetition is recognized by its number, and only waits.
+        transaction.attempts.lock().in_transit = true;
+        let arrived = tokio::select! {
+            biased;
+            result = Box::pin(self.call(calls, &transaction, deadline, ATTEMPT_RELAYED)) => result.map_err(Some),
+            () = self.holds_up_others(number.seq) => Err(None),
+        };
+        match arrived {
+            Err(error) if wait == Wait::Required => Err(arrival::not_arrived(error)),
+            Ok(_) | Err(_) => Ok(done),
+        }
+    }
+
+    /// Returns when no more numbers can be given out because of this one.
+    async fn holds_up_others(&self, seq: u64) {
+        loop {
+            let crowded = self.crowded.notified();
+            if self.numbers.lock().last + 1 - seq >= SPAN_MAX {
+                return;
+            }
+            crowded.await;
+        }
+    }
+
+    async fn call(
+        &self,
+        calls: &Caller,
+        transaction: &Numbered<'_>,
+        deadline: Instant,
+        patience: Duration,
+    ) -> Result<v1::TransactResponse, Error> {
+        let attempts = &transaction.attempts;
+        let attempt = |channel, link| self.attempt(channel, link, calls, transaction);
         match calls.router.call_linked(deadline, patience, attempt).await {
             Ok(led) => Ok(led.value),
             Err(failed) if attempts.lock().in_transit => Err(failed.error.unknown()),
@@ -137,24 +189,27 @@ impl Session {
                     return Number { seq, session: self };
                 }
             }
+            self.crowded.notify_waiters();
             freed.await;
         }
     }
 
     async fn attempt(
         &self,
-        (channel, link): (Channel, Link),
+        channel: Channel,
+        link: Link,
         calls: &Caller,
-        request: &v1::TransactRequest,
-        seq: u64,
-        attempts: &Mutex<Attempts>,
+        transaction: &Numbered<'_>,
     ) -> Result<v1::TransactResponse, Status> {
+        let Numbered { request, seq, wait, ref attempts } = *transaction;
         let before = attempts.lock().unanswered;
         let anew = planted(Bug::ClientTransactsAnew) && before.is_some();
         let seq = if anew { self.number().await.seq } else { seq };
         let is_committed = attempts.lock().in_transit;
         // A committed transaction has no attempt left to fence.
         let mut unusable = before.filter(|_| !is_committed);
+        let arrival = wait.arrival(is_committed).into();
+        let commits = if wait == Wait::Never { &self.prompt_commits } else { &self.commits };
         for _ in 0..OPENINGS_MAX {
             let (producer, epoch) = self.opened(&channel, calls, unusable, before.is_some()).await?;
             if before.is_some_and(|(before, _)| before != producer) {
@@ -162,15 +217,20 @@ impl Session {
                 return Err(Status::failed_precondition("the producer session was replaced"));
             }
             let acked_seq = self.numbers.lock().under_way.first().map_or(seq, |first| *first) - 1;
-            let request = || v1::TransactRequest { producer, epoch, seq, acked_seq, ..request.clone() };
+            let request =
+                || v1::TransactRequest { producer, epoch, seq, acked_seq, arrival, ..request.clone() };
             attempts.lock().unanswered = Some((producer, epoch));
             let sent = match is_committed {
                 // The commit stream answers in order, so a wait there would delay all others.
                 true => Box::pin(stream::call(&channel, request())).await,
-                false => self.commits.send((&channel, &link), request).await,
+                false => commits.send((&channel, &link), request).await,
             };
             let status = match sent {
                 Ok(response) => return Ok(response),
+                // An older server has waited anyway. A worker needs only to know that it is committed.
+                Err(status) if wait == Wait::Never && in_transit(&status).is_some() => {
+                    return Ok(v1::TransactResponse { in_transit: true, ..Default::default() });
+                }
                 Err(status) => status,
             };
             match judge(&status) {

@@ -2,6 +2,7 @@
 
 mod commit;
 pub(crate) mod coordination;
+mod job;
 mod placement;
 
 use std::fmt;
@@ -27,6 +28,7 @@ use crate::queues::Which;
 pub(crate) use commit::{LENGTH_BELOW, NEVER_FITS};
 use coordination::Coordinated;
 pub use coordination::EVENT;
+pub(crate) use job::JobLease;
 use placement::Leases;
 
 /// Builder for a set of operations that [`Transaction::commit`] applies atomically.
@@ -71,6 +73,8 @@ pub struct Transaction {
     pub(crate) coordinated: Vec<Coordinated>,
     /// Tells a job that its transaction was dropped with steps.
     pub(crate) forgotten: Option<Arc<AtomicBool>>,
+    /// The leases that an explicit commit requires.
+    pub(crate) jobs: Vec<JobLease>,
 }
 
 impl Drop for Transaction {
@@ -163,7 +167,16 @@ impl Transaction {
         let namespace = core.calls.namespace();
         let parts = v1::TransactRequest { namespace, ..v1::TransactRequest::default() };
         let (acks, leases) = (Vec::new(), Leases::default());
-        Self { core, parts, acks, leases, spoilt: None, coordinated: Vec::new(), forgotten: None }
+        Self {
+            core,
+            parts,
+            acks,
+            leases,
+            spoilt: None,
+            coordinated: Vec::new(),
+            forgotten: None,
+            jobs: Vec::new(),
+        }
     }
 
     /// Drops the transaction on purpose. A handler that just drops a [`Job::transaction`](crate::Job) with
@@ -422,12 +435,14 @@ impl Transaction {
     /// [`Error::Refused`] with reason `PRECONDITION_FAILED`, `UNKNOWN_MESSAGE`, `NOT_DELAYED`, `UNROUTABLE`,
     /// `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION`, `QUEUE_FULL`, `LIMIT_REACHED`, `INVALID` or `NO_SPACE`:
     /// nothing was applied. [`Error::Encode`]; [`Error::NoLeader`]; [`Error::Unknown`]: the transaction was
-    /// applied either completely or not at all.
+    /// applied either completely or not at all. [`Error::StaleLease`] if it is a job's transaction, and the
+    /// job has lost its lease.
     pub async fn commit(mut self) -> Result<Committed, Error> {
-        Ok(self.run().await?.0)
+        Ok(self.run_for_jobs().await?.0)
     }
 
-    /// Commits, although some messages of [`Transaction::publish_via`] cannot be stored.
+    /// Commits, although some messages of [`Transaction::publish_via`] cannot be stored. It also succeeds
+    /// if messages are still in transit to another partition at the timeout.
     ///
     /// # Errors
     /// As for [`Transaction::commit`].
@@ -436,7 +451,7 @@ impl Transaction {
             Tolerance::Unroutable => v1::Tolerance::Unroutable,
             Tolerance::Rejected => v1::Tolerance::Rejected,
         });
-        self.run().await
+        self.run_for_jobs().await
     }
 }
 

@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::partitioned::cross;
 
 /// Where the deliveries of a transaction are. One of an unpartitioned queue is in partition 0.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Leases {
     count: usize,
     partition: Option<u32>,
@@ -24,12 +24,16 @@ pub(crate) struct Leases {
 
 impl Leases {
     pub(crate) fn add<T>(&mut self, delivery: &Delivery<T>) {
-        let partition = delivery.partition().unwrap_or(0);
+        self.add_in(delivery.partition(), &delivery.meta.key);
+    }
+
+    pub(super) fn add_in(&mut self, partition: Option<u32>, key: &Bytes) {
+        self.keys.extend(partition.map(|_| key.clone()));
+        let partition = partition.unwrap_or(0);
         if *self.partition.get_or_insert(partition) != partition {
             self.other = Some(partition);
         }
         self.count += 1;
-        self.keys.extend(delivery.partition().map(|_| delivery.meta.key.clone()));
     }
 
     /// Whether a delivery is in the same partition as the others.

@@ -6,16 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::{maybe_done, select_all};
+use futures::future::{join_all, maybe_done, select_all};
 use quorate_terms::limits::SETTLE_MESSAGES_MAX;
 use tokio::time::{Instant, MissedTickBehavior, timeout_at};
 use tracing::Instrument as _;
 
-use super::handle::{Again, panicked};
+use super::handle::{Again, acknowledging, panicked};
 use super::handled::{Handled, is_nobodys_fault};
-use super::job::Job;
+use super::job::{Ending, Job};
 use super::rate_limit::RateLimiter;
-use super::run::Run;
+use super::reruns::Races;
+use super::run::{Run, await_cancelled};
 use super::timeout;
 use super::{Worker, attach};
 use crate::codec::Codec;
@@ -57,7 +58,7 @@ pub struct Batches<T, C> {
 impl<T, C> Worker<T, C> {
     /// Calls the handler with up to `size` messages at once, 1 to 512. After its first message, a batch waits
     /// up to `linger` for more, capped at a quarter of the lease; zero takes only what has already arrived.
-    /// [`Worker::concurrency`] then has no effect, and [`Worker::rate_limit`] counts batches.
+    /// [`Worker::concurrency`] then has no effect, and [`Worker::rate_limit`] counts calls.
     pub fn batches(self, size: usize, linger: Duration) -> Batches<T, C> {
         Batches { worker: self.concurrency(size), size, linger }
     }
@@ -95,9 +96,9 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Batches<T, C> {
         let consumer = consumer.credit(credit).credit_floor(size as u32);
         let Some(consumer) = attach(consumer, stop.as_mut()).await? else { return Ok(()) };
         let linger = linger.min(consumer.lease() / 4);
-        let mut run = Run::new(core, consumer, rules);
-        let ended = run.take_batches(stop, (size, linger, pace, grace), &handler).await;
-        run.finish(grace, ended).await
+        let mut run = Run::new(core, consumer, rules, pace, grace);
+        let ended = run.take_batches(stop, size, linger, &handler).await;
+        run.finish(ended).await
     }
 }
 
@@ -106,7 +107,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     async fn take_batches<H, F>(
         &mut self,
         stop: impl Future,
-        (size, linger, mut pace, grace): (usize, Duration, RateLimiter, Duration),
+        size: usize,
+        linger: Duration,
         handler: &H,
     ) -> Result<(), Error>
     where
@@ -121,7 +123,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 biased;
                 _ = &mut stop => Ok(false),
                 gathered = async {
-                    pace.wait().await;
+                    self.reruns.pace.wait().await;
                     self.gather(&mut batch, size, linger).await
                 } => gathered.map(|()| true),
             };
@@ -129,7 +131,6 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 batch.iter().for_each(|delivery| delivery.settle_shared(Outcome::release()));
                 return gathered.map(drop);
             }
-            pace.begin();
             let work = self.work_on(batch, handler);
             tokio::pin!(work);
             let mut renewal =
@@ -141,7 +142,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                     () = &mut work => break,
                     _ = &mut stop => {
                         // What is not done by then is released with the session.
-                        let _ = tokio::time::timeout(grace, work).await;
+                        let _ = tokio::time::timeout(self.grace(), work).await;
                         return Ok(());
                     }
                     _ = renewal.tick() => self.consumer.extend_untaken(),
@@ -182,34 +183,65 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         H: Fn(Vec<Job<T>>) -> F,
         F: Future<Output: Into<Handled>> + Send + 'static,
     {
-        if batch.len() > 1 {
-            let Some(why) = self.together(&batch, handler).await else { return };
+        // What was released after its batch failed has come back to be handled alone.
+        if batch.len() > 1 && !batch.iter().any(|delivery| self.reruns.was_released(delivery)) {
+            let mut endings = Vec::new();
+            self.reruns.pace.begin();
+            let failed = self.together(&batch, handler, &mut endings).await;
+            let Some(why) = failed else { return };
             tracing::warn!(
                 messages = batch.len(),
                 "batch failed; handling its messages one at a time: {why}"
             );
+            if batch.iter().any(|delivery| delivery.has_lane()) {
+                keeping(&batch, await_cancelled(endings, self.grace())).await;
+            }
+            if keeping(&batch, self.reruns.needs_lease(&self.core.calls, &batch[0])).await {
+                // The last first, or releasing one would revoke those behind it.
+                let held = batch.iter().rev().filter(|delivery| !delivery.is_lost());
+                return held.for_each(|delivery| self.reruns.release(delivery, Races::default()));
+            }
         }
-        for delivery in batch {
-            if delivery.is_lost() {
-                continue;
-            }
-            let mut message = Some(Again::first(delivery));
-            while let Some(again) = message {
-                message = self.work(again, &|job| handler(vec![job])).await;
-            }
-            // What went back with it in its order is known to be lost then, and is not begun.
-            self.report_all(self.consumer.settled().await.unwrap_or_default());
+        for (index, delivery) in batch.iter().enumerate() {
+            keeping(&batch[index + 1..], self.alone(delivery, handler)).await;
         }
     }
 
-    /// Returns why a batch has to be handled again, if it does.
-    async fn together<H, F>(&self, batch: &[Arc<Delivery<T>>], handler: &H) -> Option<String>
+    async fn alone<H, F>(&self, delivery: &Arc<Delivery<T>>, handler: &H)
     where
         H: Fn(Vec<Job<T>>) -> F,
         F: Future<Output: Into<Handled>> + Send + 'static,
     {
-        let jobs: Vec<_> =
-            batch.iter().map(|delivery| Job::new(delivery.clone(), self.core.clone())).collect();
+        if delivery.is_lost() {
+            return;
+        }
+        keeping(std::slice::from_ref(delivery), self.reruns.pace.acquire()).await;
+        let mut message = Some(Again { delivery: delivery.clone(), races: self.reruns.resume(delivery) });
+        while let Some(again) = message {
+            let (work, ending) = self.work(again, &|job| handler(vec![job]));
+            message = work.await;
+            if delivery.has_lane() {
+                await_cancelled(vec![ending], self.grace()).await;
+            }
+        }
+        // What went back with it in its order is known to be lost then, and is not begun.
+        self.report_all(self.consumer.settled().await.unwrap_or_default());
+    }
+
+    /// Returns why a batch has to be handled again, if it does.
+    async fn together<H, F>(
+        &self,
+        batch: &[Arc<Delivery<T>>],
+        handler: &H,
+        endings: &mut Vec<Ending>,
+    ) -> Option<String>
+    where
+        H: Fn(Vec<Job<T>>) -> F,
+        F: Future<Output: Into<Handled>> + Send + 'static,
+    {
+        let (jobs, new): (Vec<_>, Vec<_>) =
+            batch.iter().map(|delivery| Job::new(delivery.clone(), self.core.clone())).unzip();
+        endings.extend(new);
         let first = &batch[0];
         let (queue, subscription, messages) = (first.queue(), first.subscription(), batch.len());
         let span = tracing::info_span!("handle_batch", queue, subscription, messages);
@@ -242,14 +274,22 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     }
 }
 
-/// Commits a transaction that acknowledges all of a batch. Returns why it was refused, if it was.
-async fn commit<T>(mut transaction: Transaction, batch: &[Arc<Delivery<T>>]) -> Option<String> {
-    for delivery in batch {
-        if !transaction.acks(delivery) {
-            transaction = transaction.ack(delivery);
-        }
+/// Renews the leases of waiting messages during `work`.
+async fn keeping<T, R>(waiting: &[Arc<Delivery<T>>], work: impl Future<Output = R>) -> R {
+    let renew = async {
+        join_all(waiting.iter().map(|delivery| delivery.while_held(pending::<()>()))).await;
+        pending().await
+    };
+    tokio::select! {
+        biased;
+        done = work => done,
+        never = renew => never,
     }
-    let error = transaction.commit().await.err()?;
+}
+
+/// Commits a transaction that acknowledges all of a batch. Returns why it was refused, if it was.
+async fn commit<T>(transaction: Transaction, batch: &[Arc<Delivery<T>>]) -> Option<String> {
+    let error = acknowledging(transaction, batch).run().await.err()?;
     if !is_nobodys_fault(&error) && (error.is_no_leader() || error.is_out_of_time()) {
         tracing::warn!(%error, "transaction outcome unknown; releasing the lease");
         // If it was, the leases are over, and this is refused.

@@ -7,8 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use quorate_proto::v1;
 
 use super::handled::{CONFLICT, Handled};
+use super::reruns::{Races, Reruns};
 use super::rules::OnConflict;
 use crate::consumer::{Delivery, Outcome};
 use crate::core::Core;
@@ -27,18 +29,10 @@ const PAUSE_LAST: Duration = Duration::from_millis(500);
 /// The longest pause between the commits of a transaction that meets backpressure.
 const BACKPRESSURE_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// A message whose handler is to run, after so many races that it lost.
+/// A message whose handler is to run.
 pub(super) struct Again<T> {
     pub(super) delivery: Arc<Delivery<T>>,
-    races: u32,
-    /// Why its last run did not count.
-    last: String,
-}
-
-impl<T> Again<T> {
-    pub(super) fn first(delivery: Arc<Delivery<T>>) -> Self {
-        Self { delivery, races: 0, last: String::new() }
-    }
+    pub(super) races: Races,
 }
 
 /// A message and what it takes to settle it.
@@ -46,6 +40,7 @@ pub(super) struct Handling<T> {
     pub(super) message: Again<T>,
     pub(super) core: Core,
     pub(super) on_conflict: OnConflict,
+    pub(super) reruns: Arc<Reruns>,
 }
 
 impl<T> Handling<T> {
@@ -88,10 +83,7 @@ impl<T> Handling<T> {
 
     async fn commit(self, transaction: Transaction) -> Option<Again<T>> {
         let delivery = &self.message.delivery;
-        let mut acked = match transaction.acks(delivery) {
-            true => transaction,
-            false => transaction.ack(delivery),
-        };
+        let mut acked = acknowledging(transaction, std::slice::from_ref(delivery));
         let mut pause = PAUSE_FIRST;
         let error = loop {
             let error = self.try_commit(&mut acked).await.err()?;
@@ -142,7 +134,7 @@ impl<T> Handling<T> {
     /// Nobody is to blame: the handler runs again after a moment, which is drawn so that those who raced each
     /// other do not meet again.
     async fn again(self, why: String) -> Option<Again<T>> {
-        let Again { delivery, races, last } = &self.message;
+        let Again { delivery, races: Races { count: races, last } } = &self.message;
         // A conflict names the version that it found, so the same text means that nothing has changed.
         if self.on_conflict == OnConflict::Retry || why.starts_with(CONFLICT) && why == *last {
             tracing::info!("retrying the message: {why}");
@@ -160,13 +152,33 @@ impl<T> Handling<T> {
         let longest = PAUSE_FIRST.saturating_mul(1 << races.min(&16)).min(PAUSE_LAST);
         let drawn = self.core.calls.router.random().next_u64() % 1000;
         let pause = longest.mul_f64(drawn as f64 / 1000.0);
-        if delivery.while_held(tokio::time::sleep(pause)).await.is_err() {
-            self.lost();
-            return None;
+        let wait = async {
+            tokio::time::sleep(pause).await;
+            let needs_lease = self.reruns.needs_lease(&self.core.calls, delivery).await;
+            if !needs_lease {
+                self.reruns.pace.acquire().await;
+            }
+            needs_lease
+        };
+        let races = Races { count: races + 1, last: why };
+        match delivery.while_held(wait).await {
+            Ok(false) => return Some(Again { races, ..self.message }),
+            Ok(true) => self.reruns.release(delivery, races),
+            Err(_) => self.lost(),
         }
-        let Self { message, .. } = self;
-        Some(Again { races: message.races + 1, last: why, ..message })
+        None
     }
+}
+
+/// Adds the acknowledgements that a handler's transaction lacks. Its commit does not wait for relays.
+pub(super) fn acknowledging<T>(mut transaction: Transaction, batch: &[Arc<Delivery<T>>]) -> Transaction {
+    for delivery in batch {
+        if !transaction.acks(delivery) {
+            transaction = transaction.ack(delivery);
+        }
+    }
+    transaction.parts.set_arrival(v1::Arrival::Skip);
+    transaction
 }
 
 /// What is said of a handler that panicked.

@@ -5,7 +5,9 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use parking_lot::Mutex;
 use serde::Serialize;
+use tokio::sync::oneshot;
 
 use super::handled::Handled;
 use crate::consumer::{Delivery, Outcome};
@@ -29,15 +31,33 @@ pub struct Job<T> {
     delivery: Arc<Delivery<T>>,
     core: Core,
     forgotten: Arc<AtomicBool>,
+    /// Dropped when the handler returns, or else with the last clone.
+    running: Arc<Mutex<Option<oneshot::Sender<()>>>>,
+}
+
+/// Resolves when a handler has ended. A cancelled one may go on in a thread, for as long as that has the job.
+pub(crate) struct Ending(oneshot::Receiver<()>);
+
+impl Ending {
+    pub(super) fn is_over(&mut self) -> bool {
+        self.0.try_recv() != Err(oneshot::error::TryRecvError::Empty)
+    }
+
+    pub(super) async fn wait(self) {
+        let _ = self.0.await; // nothing is ever sent
+    }
 }
 
 impl<T> Job<T> {
-    pub(crate) fn new(delivery: Arc<Delivery<T>>, core: Core) -> Self {
-        Self { delivery, core, forgotten: Arc::default() }
+    pub(crate) fn new(delivery: Arc<Delivery<T>>, core: Core) -> (Self, Ending) {
+        let (running, ending) = oneshot::channel();
+        let running = Arc::new(Mutex::new(Some(running)));
+        (Self { delivery, core, forgotten: Arc::default(), running }, Ending(ending))
     }
 
-    /// Turns the acknowledgement into a failure if the handler dropped a transaction of this job.
+    /// The handler has returned. An acknowledgement becomes a failure if it dropped a transaction of this job.
     pub(super) fn checked(&self, handled: Handled) -> Handled {
+        self.running.lock().take();
         match handled {
             Handled::Settle(Outcome::Ack) if self.forgotten.load(Ordering::Relaxed) => Handled::Fail(
                 "the handler built a transaction but did not return, commit or abandon it".into(),
@@ -61,9 +81,9 @@ impl<T> Job<T> {
     }
 
     /// Starts building a transaction. If the handler returns it, it commits together with this message's
-    /// acknowledgement.
+    /// acknowledgement. If the handler commits it itself, it requires the message's lease.
     pub fn transaction(&self) -> Transaction {
-        let mut transaction = Transaction::new(self.core.clone());
+        let mut transaction = Transaction::new(self.core.clone()).of_job(&self.delivery);
         transaction.forgotten = Some(self.forgotten.clone());
         transaction
     }
@@ -89,7 +109,12 @@ impl<T> Deref for Job<T> {
 
 impl<T> Clone for Job<T> {
     fn clone(&self) -> Self {
-        Self { delivery: self.delivery.clone(), core: self.core.clone(), forgotten: self.forgotten.clone() }
+        Self {
+            delivery: self.delivery.clone(),
+            core: self.core.clone(),
+            forgotten: self.forgotten.clone(),
+            running: self.running.clone(),
+        }
     }
 }
 

@@ -5,6 +5,7 @@ mod handle;
 mod handled;
 mod job;
 mod rate_limit;
+mod reruns;
 mod rules;
 mod run;
 mod timeout;
@@ -47,7 +48,8 @@ const ATTACH_GRACE: Duration = Duration::from_secs(2);
 /// - Failures are logged and stored with the message. A warning is logged if a handler blocks its thread or
 ///   runs for minutes.
 /// - One handler runs at a time in `total` order, and one per key in `key` order. After a retry or release,
-///   later messages in the same order wait for that message.
+///   later messages in the same order wait for that message. After a cancellation or timeout, they wait for
+///   up to [`Worker::grace`] while a clone of the [`Job`] exists, such as in a blocking task.
 /// - The worker reconnects automatically after disconnects and leader changes.
 ///
 /// ```no_run
@@ -120,7 +122,8 @@ impl<T, C> Worker<T, C> {
         self
     }
 
-    /// Sets the shutdown grace period, after which running handlers are cancelled. Default 15 s.
+    /// Sets the shutdown grace period, after which running handlers are cancelled. It also limits how long a
+    /// cancelled handler holds up its key. Default 15 s.
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
         self
@@ -145,8 +148,8 @@ impl<T, C> Worker<T, C> {
         self
     }
 
-    /// Limits handler starts per second, 1 to 1,000,000, with bursts of up to a tenth of the limit. Default:
-    /// unlimited.
+    /// Limits handler starts per second, 1 to 1,000,000, with bursts of up to a tenth of the limit. Reruns
+    /// count too. Default: unlimited.
     pub fn rate_limit(mut self, handlers_per_second: u32) -> Self {
         self.rate = Some(handlers_per_second);
         self
@@ -229,9 +232,9 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Worker<T, C> {
         let Self { core, consumer, concurrency, grace, rules, .. } = self;
         let mut stop = pin!(maybe_done(stop.map(drop)));
         let Some(consumer) = attach(consumer.credit(credit), stop.as_mut()).await? else { return Ok(()) };
-        let mut run = Run::new(core, consumer, rules);
-        let ended = run.take(stop, (concurrency, pace), &handler).await;
-        run.finish(grace, ended).await
+        let mut run = Run::new(core, consumer, rules, pace, grace);
+        let ended = run.take(stop, concurrency, &handler).await;
+        run.finish(ended).await
     }
 }
 

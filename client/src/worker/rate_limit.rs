@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::error::Error;
@@ -12,11 +13,11 @@ const RATE_MAX: u32 = 1_000_000;
 /// What was not begun in so long may be made up for at once: timers are no finer than a millisecond.
 const BURST: Duration = Duration::from_millis(100);
 
-/// Spaces the beginnings out (the generic cell rate algorithm of ATM: each moves the time of the next).
+/// Spaces the starts out (the generic cell rate algorithm of ATM: each moves the time of the next).
 pub(super) struct RateLimiter {
     /// Between two of them; none: there is no bound.
     every: Option<Duration>,
-    next: Instant,
+    next: Mutex<Instant>,
 }
 
 impl RateLimiter {
@@ -24,21 +25,35 @@ impl RateLimiter {
         if per_second.is_some_and(|rate| !(1..=RATE_MAX).contains(&rate)) {
             return Err(Error::Config(format!("rate_limit must be 1 to {RATE_MAX} per second")));
         }
-        Ok(Self { every: per_second.map(|rate| SECOND / rate), next: Instant::now() })
+        Ok(Self { every: per_second.map(|rate| SECOND / rate), next: Mutex::new(Instant::now()) })
     }
 
-    /// Returns when the next one may begin.
+    /// Whether the next handler may start now.
+    pub(super) fn is_due(&self) -> bool {
+        self.every.is_none() || *self.next.lock() <= Instant::now()
+    }
+
+    /// Returns when the next handler may start.
     pub(super) async fn wait(&self) {
-        if self.every.is_some() {
-            tokio::time::sleep_until(self.next).await;
+        while !self.is_due() {
+            let next = *self.next.lock();
+            tokio::time::sleep_until(next).await;
         }
     }
 
-    /// One begins.
-    pub(super) fn begin(&mut self) {
-        if let Some(every) = self.every {
-            let earliest = Instant::now().checked_sub(BURST).unwrap_or(self.next);
-            self.next = self.next.max(earliest) + every;
+    /// Takes the next token. Returns when it is due, if there is a limit.
+    pub(super) fn begin(&self) -> Option<Instant> {
+        let every = self.every?;
+        let mut next = self.next.lock();
+        let due = Instant::now().checked_sub(BURST).map_or(*next, |earliest| earliest.max(*next));
+        *next = due + every;
+        Some(due)
+    }
+
+    /// Takes the next token, and waits until it is due. So reruns go before new messages.
+    pub(super) async fn acquire(&self) {
+        if let Some(due) = self.begin().filter(|due| *due > Instant::now()) {
+            tokio::time::sleep_until(due).await;
         }
     }
 }
@@ -51,7 +66,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn handlers_are_started_no_faster_than_the_rate_limit() {
         for rate in [1, 7, 1000, 50_000] {
-            let (mut pace, begun) = (RateLimiter::new(Some(rate)).unwrap(), Instant::now());
+            let (pace, begun) = (RateLimiter::new(Some(rate)).unwrap(), Instant::now());
             tokio::time::sleep(5 * SECOND).await;
             let mut within = 0;
             let start = Instant::now();

@@ -1,19 +1,23 @@
 //! The worker's main loop: receives messages, spawns handlers and ensures that every message is settled.
 
 use std::collections::HashMap;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
+use futures::future::join_all;
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::Instrument as _;
 
 use super::handle::{Again, Handling};
 use super::handled::Handled;
-use super::job::Job;
+use super::job::{Ending, Job};
 use super::rate_limit::RateLimiter;
+use super::reruns::Reruns;
 use super::rules::{OnUndecodable, Rules};
 use super::timeout;
 use crate::codec::Codec;
@@ -32,8 +36,16 @@ async fn paced<T, C: Codec<T>>(
     pace: &RateLimiter,
     consumer: &mut Consumer<T, C>,
 ) -> Option<Result<Delivery<T>, ReceiveError>> {
-    pace.wait().await;
-    consumer.next().await
+    loop {
+        pace.wait().await;
+        // A rerun may take the token while no message is there.
+        let mut next = pin!(consumer.next());
+        let due =
+            poll_fn(|cx| if pace.is_due() { next.as_mut().poll(cx).map(Some) } else { Poll::Ready(None) });
+        if let Some(next) = due.await {
+            return next;
+        }
+    }
 }
 
 /// What a handler publishes belongs to the trace of its message.
@@ -50,12 +62,16 @@ pub(super) struct Run<T, C> {
     pub(super) consumer: Consumer<T, C>,
     running: Running<T>,
     pub(super) rules: Rules,
+    pub(super) reruns: Arc<Reruns>,
 }
 
 /// Handlers at work, and the lanes they occupy.
 struct Running<T> {
     tasks: JoinSet<Option<Again<T>>>,
-    occupied: HashMap<Id, Lane>,
+    occupied: HashMap<Id, (Lane, Ending)>,
+    /// Each vacates the lane of a cancelled handler, when that has ended or the grace period has.
+    cancelled: JoinSet<()>,
+    grace: Duration,
 }
 
 /// How a handler's task ended.
@@ -65,27 +81,57 @@ impl<T> Running<T> {
     /// A handler is over. Returns its message if another is to have it, with the lane that it still occupies.
     fn over(&mut self, ended: Ended<T>) -> Option<(Again<T>, Option<Lane>)> {
         let (id, again) = ended.unwrap_or_else(|error| (error.id(), None));
-        let lane = self.occupied.remove(&id);
-        if again.is_none()
-            && let Some(lane) = &lane
-        {
-            lane.vacate();
+        let occupied = self.occupied.remove(&id);
+        if let Some(again) = again {
+            return Some((again, occupied.map(|(lane, _)| lane)));
         }
-        again.map(|again| (again, lane))
+        let (lane, mut ending) = occupied?;
+        if ending.is_over() {
+            lane.vacate();
+        } else {
+            while self.cancelled.try_join_next().is_some() {}
+            let grace = self.grace;
+            self.cancelled.spawn(async move {
+                await_cancelled(vec![ending], grace).await;
+                lane.vacate();
+            });
+        }
+        None
+    }
+}
+
+/// Waits until cancelled handlers have ended, for at most the grace period.
+pub(super) async fn await_cancelled(mut handlers: Vec<Ending>, grace: Duration) {
+    handlers.retain_mut(|ending| !ending.is_over());
+    if tokio::time::timeout(grace, join_all(handlers.into_iter().map(Ending::wait))).await.is_err() {
+        tracing::warn!(
+            "a cancelled handler is still running after {grace:?}; later messages start beside it"
+        );
     }
 }
 
 impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
-    pub(super) fn new(core: Core, consumer: Consumer<T, C>, rules: Rules) -> Self {
-        let running = Running { tasks: JoinSet::new(), occupied: HashMap::new() };
-        Self { core, consumer, running, rules }
+    pub(super) fn new(
+        core: Core,
+        consumer: Consumer<T, C>,
+        rules: Rules,
+        pace: RateLimiter,
+        grace: Duration,
+    ) -> Self {
+        let running =
+            Running { tasks: JoinSet::new(), occupied: HashMap::new(), cancelled: JoinSet::new(), grace };
+        Self { core, consumer, running, rules, reruns: Arc::new(Reruns::new(pace)) }
+    }
+
+    pub(super) fn grace(&self) -> Duration {
+        self.running.grace
     }
 
     /// Begins handlers until it is told to stop, or the consumer ends.
     pub(super) async fn take<H, F>(
         &mut self,
         stop: impl Future,
-        (concurrency, mut pace): (usize, RateLimiter),
+        concurrency: usize,
         handler: &H,
     ) -> Result<(), Error>
     where
@@ -108,9 +154,9 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 }
                 _ = failures.tick() => self.report(),
                 _ = renewal.tick() => self.consumer.extend_untaken(),
-                next = paced(&pace, &mut self.consumer), if self.running.tasks.len() < concurrency => {
+                next = paced(&self.reruns.pace, &mut self.consumer), if self.running.tasks.len() < concurrency => {
                     if let Some(delivery) = self.arrived(next)? {
-                        pace.begin();
+                        self.reruns.pace.begin();
                         self.begin(delivery, handler);
                     }
                 }
@@ -142,7 +188,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     {
         let lane = delivery.occupy();
         delivery.excuse(); // it is settled, or its lease is lost
-        self.handle(Again::first(Arc::new(delivery)), lane, handler);
+        let races = self.reruns.resume(&delivery);
+        self.handle(Again { delivery: Arc::new(delivery), races }, lane, handler);
     }
 
     /// Runs the handler for a message, the first time or after a lost race.
@@ -151,10 +198,10 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         H: Fn(Job<T>) -> F,
         F: Future<Output: Into<Handled>> + Send + 'static,
     {
-        let work = self.work(message, handler);
+        let (work, ending) = self.work(message, handler);
         let task = self.running.tasks.spawn(work);
         if let Some(lane) = lane {
-            self.running.occupied.insert(task.id(), lane);
+            self.running.occupied.insert(task.id(), (lane, ending));
         }
     }
 
@@ -163,7 +210,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         &self,
         message: Again<T>,
         handler: &H,
-    ) -> impl Future<Output = Option<Again<T>>> + Send + 'static + use<T, C, H, F>
+    ) -> (impl Future<Output = Option<Again<T>>> + Send + 'static + use<T, C, H, F>, Ending)
     where
         H: Fn(Job<T>) -> F,
         F: Future<Output: Into<Handled>> + Send + 'static,
@@ -184,7 +231,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
             self.core.tracer.follow(&span, context);
         }
         let context = context.map(|context| context.child(self.core.calls.router.random()));
-        let job = Job::new(delivery.clone(), self.core.clone());
+        let (job, ending) = Job::new(delivery.clone(), self.core.clone());
         let work = span.in_scope(|| catch_unwind(AssertUnwindSafe(|| handler(job.clone()))));
         let work = in_context(context, async move {
             match work {
@@ -193,9 +240,10 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
             }
         });
         let (core, rules) = (self.core.clone(), self.rules);
-        let handling = Handling { message, core, on_conflict: rules.on_conflict };
+        let handling =
+            Handling { message, core, on_conflict: rules.on_conflict, reruns: self.reruns.clone() };
         let work = timeout::within(rules.timeout, work);
-        handling.run(work).instrument(span)
+        (handling.run(work).instrument(span), ending)
     }
 
     fn set_aside(&self, broken: Undecodable) {
@@ -221,10 +269,10 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     }
 
     /// Gives back what was not begun, waits for the handlers, and ends the session.
-    pub(super) async fn finish(mut self, grace: Duration, ended: Result<(), Error>) -> Result<(), Error> {
+    pub(super) async fn finish(mut self, ended: Result<(), Error>) -> Result<(), Error> {
         self.consumer.set_credit(0);
         self.consumer.release_untaken();
-        let end = Instant::now() + grace;
+        let end = Instant::now() + self.grace();
         while let Ok(Some(over)) = tokio::time::timeout_at(end, self.running.tasks.join_next_with_id()).await
         {
             if let Some((again, _)) = self.running.over(over) {

@@ -345,6 +345,8 @@ export class InTransitError extends QuorateError {
   static override readonly reason = 'IN_TRANSIT';
   declare readonly reason: 'IN_TRANSIT';
 }
+// Code that handles `OutcomeUnknownError` must catch it too. The literal reasons rule out `extends`.
+Object.setPrototypeOf(InTransitError.prototype, OutcomeUnknownError.prototype);
 /** The node is shutting down. */
 export class ShuttingDownError extends QuorateError {
   static override readonly reason = 'SHUTTING_DOWN';

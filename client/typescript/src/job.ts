@@ -49,11 +49,11 @@ export class Job<T = unknown> extends Message<T> {
 
   /**
    * If the handler returns this transaction, it commits together with the acknowledgement. If it has steps
-   * and is not returned, committed or abandoned, the message fails.
+   * and is not returned, committed or abandoned, the message fails. Its `commit` requires the lease.
    */
   transaction(): Transaction {
     const transaction = new Transaction(this.#engine);
-    (this.#transactions ??= []).push(transaction);
+    this.#track(transaction);
     return transaction;
   }
 
@@ -63,7 +63,7 @@ export class Job<T = unknown> extends Message<T> {
    */
   local(): Client {
     const { connection, partition } = this.#engine;
-    const started = (it: object) => void (this.#transactions ??= []).push(it as Transaction);
+    const started = (it: object) => this.#track(it as Transaction);
     return connection.localClient(new Engine(connection, this.partition ?? partition), started) as Client;
   }
 
@@ -115,6 +115,11 @@ export class Job<T = unknown> extends Message<T> {
   /** @internal */
   held(): [Engine, object] {
     return [this.#engine, { job: this.#place() }];
+  }
+
+  #track(transaction: Transaction): void {
+    transaction.startedBy([...this.#ids, String(this.position)]);
+    (this.#transactions ??= []).push(transaction);
   }
 
   #place(): unknown[] {

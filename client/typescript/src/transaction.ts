@@ -73,6 +73,8 @@ export class Transaction {
   readonly #packer = new Packer();
   #state: 'open' | 'sent' | 'committed' | 'abandoned' = 'open';
   #wasUsed = false;
+  /** The handler that started it, whose leases `commit` requires. */
+  #job: unknown[] | undefined;
   readonly #acked: Message[] = [];
 
   /** @internal */
@@ -224,12 +226,8 @@ export class Transaction {
     this.#checkOpen();
     this.#state = 'sent';
     try {
-      const { value } = await this.#engine.call<CommitReply>(
-        'commit',
-        this.#steps,
-        this.#packer.data,
-        signal,
-      );
+      const steps = this.#job ? [...this.#steps, { of_job: this.#job }] : this.#steps;
+      const { value } = await this.#engine.call<CommitReply>('commit', steps, this.#packer.data, signal);
       this.#state = 'committed';
       for (const message of this.#acked) message.acknowledged?.();
       const published = value.published.map((it) => printable({ ...it, position: BigInt(it.position) }));
@@ -244,6 +242,11 @@ export class Transaction {
   abandon(): void {
     this.#wasUsed = true;
     if (this.#state === 'open') this.#state = 'abandoned';
+  }
+
+  /** @internal */
+  startedBy(job: unknown[]): void {
+    this.#job = job;
   }
 
   /** @internal Whether it has steps that nobody tried to commit or chose to drop. */

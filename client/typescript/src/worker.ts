@@ -16,11 +16,11 @@ export interface WorkerOptions extends ConsumerOptions {
   concurrency?: number;
   /** Extra messages to lease while all handlers are busy. Default: the concurrency. */
   prefetch?: number;
-  /** Milliseconds that running handlers get when the worker stops. Default: 15 seconds. */
+  /** Milliseconds that handlers get when the worker stops, or hold their key once cancelled. Default: 15 s. */
   grace?: number;
   /** Milliseconds after which a handler counts as failed. Default: none. */
   timeout?: number;
-  /** The most handlers started per second. */
+  /** The most handlers started per second, including reruns. */
   rateLimit?: number;
   /**
    * What follows an unmet requirement. The default, `run_again`, counts an attempt only if the conflict repeats
@@ -198,7 +198,8 @@ export class Worker implements AsyncDisposable {
         ? finish(afterException(engine, jobs, thrown))
         : diagnose(thrown).reason;
     } finally {
-      this.#running.delete(number);
+      // The addon holds the key of a cancelled handler until it has ended.
+      if (!this.#running.delete(number)) engine.call('worker.ended', [this.#id, number]).catch(ignore);
     }
   }
 }

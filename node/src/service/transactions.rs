@@ -1,12 +1,14 @@
 //! Transactions: check preconditions, then settle, publish and write keys atomically.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use quorate_machine::command::{
     Cancel, Publish, PublishTo, Put, Report, Require, SettleLease, TakeParked, Transact,
 };
 use quorate_machine::limits::{SETTLE_RANGES_MAX, TRANSACTION_MESSAGES_MAX, TRANSACTION_PARTS_MAX};
 use quorate_machine::read;
-use quorate_machine::reply::{Refusal, Transacted};
+use quorate_machine::reply::{Refusal, Span, Transacted};
 use quorate_machine::versions::OUTBOXES;
 use quorate_simpoint::buggify;
 use tokio::time::Instant;
@@ -23,6 +25,19 @@ use crate::shards::Shard;
 /// What a part of a transaction takes besides its bytes while it is under way: as it was read, and as a
 /// command.
 const PART_BYTES: usize = 256;
+/// How often a waiting response checks whether its relay is blocked.
+const BLOCKED_POLL: Duration = Duration::from_millis(10);
+
+/// Whether a response waits for the messages that are relayed to other partitions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Arrival {
+    /// It waits, and fails with [`CommandError::InTransit`] if they take too long.
+    Required,
+    /// It waits while the relay works, and succeeds in any case.
+    UnlessBlocked,
+    /// It does not wait.
+    Skip,
+}
 
 /// What happens whole or not at all.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -203,15 +218,38 @@ impl Service {
         context: &Context,
         transaction: Transaction,
     ) -> Result<Transacted, CommandError> {
-        transaction.put.iter().try_for_each(|put| check_key(&put.key))?;
-        self.commit(context, transaction).await
+        self.transact_with(context, transaction, Arrival::Required).await
     }
 
-    /// The same, also for keys that only the node writes.
+    /// The same with a choice of how long to wait. The result has `transit` only if messages may not have
+    /// arrived yet.
+    ///
+    /// # Errors
+    /// As for [`Service::transact`].
+    pub async fn transact_with(
+        &self,
+        context: &Context,
+        transaction: Transaction,
+        arrival: Arrival,
+    ) -> Result<Transacted, CommandError> {
+        transaction.put.iter().try_for_each(|put| check_key(&put.key))?;
+        self.commit_with(context, transaction, arrival).await
+    }
+
+    /// [`Service::transact`], also for keys that only the node writes.
     pub(super) async fn commit(
         &self,
         context: &Context,
+        transaction: Transaction,
+    ) -> Result<Transacted, CommandError> {
+        self.commit_with(context, transaction, Arrival::Required).await
+    }
+
+    async fn commit_with(
+        &self,
+        context: &Context,
         mut transaction: Transaction,
+        arrival: Arrival,
     ) -> Result<Transacted, CommandError> {
         transaction.counts().check()?;
         self.let_publish(context, transaction.counts().messages as u64).await?;
@@ -247,7 +285,7 @@ impl Service {
         let command = transaction.into_command(shard, context.namespace().into(), reasons)?;
         let command = check(context, Transact { routes, exchange_routes, ..command }.into())?;
         let again = is_routed.then(|| command.clone());
-        let done = match (self.propose_with::<Transact>(context, command, room).await, again) {
+        let mut done = match (self.propose_with::<Transact>(context, command, room).await, again) {
             (Err(CommandError::Refused(Refusal::Postponed)), Some(command)) => {
                 Box::pin(self.propose_postponed(context, command, cost)).await?
             }
@@ -267,10 +305,42 @@ impl Service {
             let positions = placed.map_or(&[][..], |placed| &placed.positions);
             tracer.stored(context, traced, positions, since);
         }
-        self.await_transit(context, done.transit, CALL_WAIT).await?;
+        if let Some(span) = done.transit
+            && Box::pin(self.has_arrived(context, span, arrival)).await?
+        {
+            done.transit = None;
+        }
         if buggify("node/transactions/lose_answer") {
             return Err(CommandError::Unknown);
         }
         Ok(done)
     }
+
+    async fn has_arrived(
+        &self,
+        context: &Context,
+        span: Span,
+        arrival: Arrival,
+    ) -> Result<bool, CommandError> {
+        match arrival {
+            Arrival::Required => {
+                return self.await_transit(context, Some(span), CALL_WAIT).await.map(|()| true);
+            }
+            Arrival::Skip => return Ok(false),
+            Arrival::UnlessBlocked => {}
+        }
+        let deadline = Instant::now() + CALL_WAIT;
+        loop {
+            match self.await_transit(context, Some(span), BLOCKED_POLL).await {
+                Ok(()) => return Ok(true),
+                Err(CommandError::InTransit(why)) if !is_blocked(&why) && Instant::now() < deadline => {}
+                Err(_) => return Ok(false),
+            }
+        }
+    }
+}
+
+/// The reason names the target once it has refused a relay, or has not answered.
+fn is_blocked(why: &str) -> bool {
+    why.starts_with("partition ")
 }

@@ -330,6 +330,8 @@ bugs! {
     PartitionStarved = "partition-starved", "P11";
     /// A partition adopts the outdated definition of a partition 0 that has lost data.
     StaleDefinitionAdopted = "stale-definition-adopted", "P1";
+    /// A committed step keeps its handler waiting while its messages are in transit.
+    TransitHoldsHandler = "transit-holds-handler", "P8";
     /// A Kafka fetch of committed records returns those of an open transaction.
     FetchPastStable = "fetch-past-stable", "P15";
     /// A partition stores a late batch of a Kafka transaction that has ended.

@@ -96,6 +96,7 @@ pub(crate) fn start(
         "worker.take" => now(worker::take(&state, parse(json)?)),
         "worker.wait" => worker::wait(state, parse(json)?).boxed(),
         "worker.finish" => now(worker::finish(&state, parse(json)?, &data)),
+        "worker.ended" => now(Ok(worker::ended(&state, parse(json)?))),
         "worker.stop" => now(Ok(worker::stop(&state, parse(json)?))),
         "commit" => transaction::commit(state, parse(json)?, data).boxed(),
         "request" => transaction::request(state, parse(json)?, data).boxed(),

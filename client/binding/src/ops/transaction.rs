@@ -117,6 +117,8 @@ pub(super) enum Step {
         length: u64,
     },
     RequireHeld(Held),
+    /// A handler commits its own transaction: the worker, the number of its job, and the first position.
+    OfJob(u64, u64, Big),
 }
 
 #[derive(Deserialize)]
@@ -195,6 +197,10 @@ pub(super) fn build(state: &State, steps: Vec<Step>, data: &Bytes) -> Result<Tra
                 tx.require_length_below(&queue, &subscription, length)
             }
             Step::RequireHeld(held) => held.add(state, |delivery| tx.require_held(delivery))?,
+            Step::OfJob(worker, number, Big(position)) => {
+                let batch = state.workers.get(worker).ok().and_then(|open| open.batch(number));
+                batch.ok_or(Error::StaleLease { position })?.iter().fold(tx, |tx, job| tx.of_job(job))
+            }
         })
     })
 }

@@ -9,14 +9,19 @@ use parking_lot::Mutex;
 use quorate_client::{Handled, Job, OnConflict};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::transaction::{self, Step};
 use super::{Answer, State, nothing};
 use crate::wire::{Incoming, Millis, Reply, Settlement, With as _};
 
+/// The jobs of a cancelled handler that never ends are kept for the grace period, and at least this long.
+const ENDING_KEPT_MIN: Duration = Duration::from_secs(60);
+
 #[derive(Default)]
 pub(super) struct Open {
+    ending_kept: Duration,
     jobs: Mutex<Jobs>,
     changed: Notify,
     stop: CancellationToken,
@@ -30,6 +35,8 @@ struct Jobs {
     /// The host has taken the jobs up to this one.
     taken: u64,
     cancelled: Vec<u64>,
+    /// The jobs of cancelled handlers that still run, and since when. The worker holds their keys meanwhile.
+    ending: BTreeMap<u64, (Vec<Job<Bytes>>, Instant)>,
 }
 
 /// Tells the host if the worker drops a handler: its lease is lost, or its time is up.
@@ -38,7 +45,11 @@ struct Running(Arc<Open>, u64);
 impl Drop for Running {
     fn drop(&mut self) {
         let mut jobs = self.0.jobs.lock();
-        if jobs.running.remove(&self.1).is_some() && self.1 <= jobs.taken {
+        if let Some((batch, _)) = jobs.running.remove(&self.1)
+            && self.1 <= jobs.taken
+        {
+            jobs.ending.retain(|_, (_, since)| since.elapsed() < self.0.ending_kept);
+            jobs.ending.insert(self.1, (batch, Instant::now()));
             jobs.cancelled.push(self.1);
             self.0.changed.notify_one();
         }
@@ -49,6 +60,11 @@ impl Open {
     pub(super) fn job(&self, number: u64, position: u64, partition: Option<u32>) -> Option<Job<Bytes>> {
         let is_it = |job: &&Job<Bytes>| (job.position, job.partition()) == (position, partition);
         self.jobs.lock().running.get(&number)?.0.iter().find(is_it).cloned()
+    }
+
+    /// All jobs of a handler that has not been cancelled.
+    pub(super) fn batch(&self, number: u64) -> Option<Vec<Job<Bytes>>> {
+        Some(self.jobs.lock().running.get(&number)?.0.clone())
     }
 
     fn is_auto_ack(&self, number: u64) -> bool {
@@ -102,7 +118,8 @@ impl Drop for Registered<'_> {
 
 /// Runs until it is stopped or fails. From then on `take` fails with `CLOSED`, and all jobs are cancelled.
 pub(super) async fn run(state: Arc<State>, options: Options) -> Answer {
-    let open = Arc::new(Open::default());
+    let ending_kept = options.grace_ms.as_ref().map_or(ENDING_KEPT_MIN, |grace| grace.0.max(ENDING_KEPT_MIN));
+    let open = Arc::new(Open { ending_kept, ..Open::default() });
     state.workers.insert(options.id, open.clone());
     let _registered = Registered(&state, options.id);
     let worker = state.client.raw_queue(options.queue).worker();
@@ -171,7 +188,7 @@ pub(super) enum Finished {
 pub(super) fn finish(state: &State, (id, number, finished): (u64, u64, Finished), data: &Bytes) -> Answer {
     let Some(open) = state.workers.get(id).ok().filter(|open| open.jobs.lock().running.contains_key(&number))
     else {
-        return Ok(nothing(()));
+        return Ok(ended(state, (id, number)));
     };
     let handled = match finished {
         Finished::Settle(how) => Handled::Settle(how.into()),
@@ -190,7 +207,16 @@ pub(super) fn finish(state: &State, (id, number, finished): (u64, u64, Finished)
     if let Some((_, finish)) = open.jobs.lock().running.remove(&number) {
         let _ = finish.send(handled); // it may just have been cancelled
     }
-    Ok(nothing(()))
+    Ok(ended(state, (id, number)))
+}
+
+/// A cancelled handler has ended, so the next message of its key may start.
+pub(super) fn ended(state: &State, call: (u64, u64)) -> Reply {
+    let (id, number) = call;
+    if let Ok(open) = state.workers.get(id) {
+        open.jobs.lock().ending.remove(&number);
+    }
+    nothing(())
 }
 
 /// Takes no more messages. `run` returns once the handlers have, or after the grace period.

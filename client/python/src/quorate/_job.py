@@ -9,7 +9,7 @@ from typing import Any, TypeAlias, TypeVar, get_args, get_origin, overload
 from ._codec import ANY, Codec, T, codec_for, json_text
 from ._message import Received
 from ._tracing import NO_SPAN
-from ._transaction import BaseTransaction
+from ._transaction import Started
 from ._wire import seconds
 from .errors import ConfigError
 from .options import Duration
@@ -28,7 +28,7 @@ class Call:
     def __init__(self, number: int, queue: str, is_batch: bool) -> None:
         self.number, self.queue, self.is_batch = number, queue, is_batch
         self.jobs: list[BaseJob[Any]] = []
-        self.transactions: list[BaseTransaction] = []
+        self.transactions = Started()
         self.cancelled, self.span = threading.Event(), NO_SPAN
 
     def __str__(self) -> str:

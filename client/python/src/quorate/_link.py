@@ -94,7 +94,7 @@ class Op:
 class Link:
     partition: int | None = None
     # Creates the client of `job.local()` from a partition and the job's list of transactions.
-    local_client: Callable[[int | None, list[Any]], Any]
+    local_client: Callable[[int | None, Any], Any]
 
     def __init__(self, connect: Callable[[], _native.Engine]) -> None:
         self._connect = connect

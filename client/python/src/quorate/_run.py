@@ -156,6 +156,8 @@ class Run(Resource):
         calls: dict[int, Call] = {}
         for number, row in events["jobs"]:
             call = calls[number] = calls.get(number) or Call(number, self._queue, "batch" in self.options)
+            if not call.jobs:
+                call.transactions.job = self._id, number, row[0]
             call.jobs.append(self._job(self, self._codec, row, data, call))
         self._calls.update(calls)
         if len(self._calls) > self._calls_max:
@@ -235,6 +237,8 @@ class Run(Resource):
         self._calls.pop(call.number, None)
         try:
             if call.cancelled.is_set():
+                if not self._is_inherited():
+                    self._link.post("worker.ended", dump((self._id, call.number)))
                 return
             if raised and isinstance(result, BaseException):
                 self._finish(call, *_verdict.of_raised(call, result))

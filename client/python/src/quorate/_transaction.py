@@ -50,9 +50,21 @@ def _codec_of(value: object) -> Codec[Any]:
     return Raw() if isinstance(value, BINARY) else ANY
 
 
+class Started(list["BaseTransaction"]):
+    """The transactions of one call of a handler. `job` names that call to the native worker."""
+
+    __slots__ = ("job",)
+    job: tuple[int, int, str]
+
+    def add(self, transaction: BaseTransaction) -> None:
+        transaction._job = self.job
+        self.append(transaction)
+
+
 class BaseTransaction:
     def __init__(self, link: Link) -> None:
         self._link = link
+        self._job: tuple[int, int, str] | None = None
         self._steps: list[object] = []
         self._data = bytearray()
         self._acked: list[Received[Any]] = []
@@ -213,6 +225,8 @@ class BaseTransaction:
     async def _commit(self) -> Committed:
         steps, self._sent = self._unsent(), True
         self._is_decided = True
+        if self._job:
+            steps = [*steps, {"of_job": self._job}]
         try:
             done, _ = await self._link.call("commit", steps, self._data)
         except QuorateError as error:

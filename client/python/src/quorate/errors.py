@@ -328,8 +328,8 @@ class TooFewPartitionsError(QuorateError):
     """The namespace has fewer partitions than the queue needs."""
 
 
-class InTransitError(QuorateError):
-    """The request is committed, but has not reached another partition yet."""
+class InTransitError(OutcomeUnknownError, QuorateError):
+    """The request is committed, but has not reached another partition yet. Do not repeat it."""
 
 
 class ShuttingDownError(QuorateError):

@@ -221,7 +221,11 @@ impl State {
             }
             positions.push(v1::PositionRun { first_position: session.stored[seq - 1], count: 1, duplicate });
         }
-        publish_response::Response::Receipt(v1::Receipt { first_seq: batch.first_seq, positions })
+        publish_response::Response::Receipt(v1::Receipt {
+            first_seq: batch.first_seq,
+            positions,
+            partitions: 0,
+        })
     }
 
     /// Ends the session; an error if nobody is told, with or without a status.

@@ -39,7 +39,11 @@ impl Producer for Api {
         let produced = self.0.produce(&context, open_in(open), batches).await;
         let (opened, answers) = produced.map_err(Failure::from)?;
         let opened = Ok(Res::Opened(convert::opened_out(opened, self.0.partitions_hint(&context, &queue))));
-        let answers = answers.map(|answer| answer.map(answer_out).map_err(|e| Failure::from(e).into()));
+        let service = self.0.clone();
+        let answers = answers.map(move |answer| match answer {
+            Ok(answer) => Ok(answer_out(answer, || service.partitions_hint(&context, &queue))),
+            Err(e) => Err(Failure::from(e).into()),
+        });
         let responses = futures::stream::once(std::future::ready(opened)).chain(answers);
         let wrapped = responses.map(move |response| {
             let _held = &share;
@@ -75,11 +79,13 @@ fn batch_in(batch: v1::PublishBatch) -> Batch {
     Batch { queue, first_seq, acked_seq, messages, close }
 }
 
-fn answer_out(answer: Answer) -> Res {
+fn answer_out(answer: Answer, partitions: impl FnOnce() -> u32) -> Res {
     let Answer { first_seq, count, outcome } = answer;
     match outcome {
         Ok(positions) => {
-            Res::Receipt(v1::Receipt { first_seq, positions: convert::positions_out(positions) })
+            let is_relayed = positions.iter().any(|run| run.first_position == 0);
+            let partitions = if is_relayed { partitions() } else { 0 };
+            Res::Receipt(v1::Receipt { first_seq, positions: convert::positions_out(positions), partitions })
         }
         Err(e) => {
             let refusal = Some(Failure::from(e).into_refusal());

@@ -18,7 +18,7 @@ use super::status::Failure;
 use super::{Api, commit, convert};
 use crate::service::Context;
 use crate::service::settle::Range;
-use crate::service::transactions::{Counts, Transaction};
+use crate::service::transactions::{Arrival, Counts, Transaction};
 
 #[tonic::async_trait]
 impl Transactions for Api {
@@ -58,7 +58,12 @@ impl Api {
         context: &Context,
         request: v1::TransactRequest,
     ) -> Result<v1::TransactResponse, Failure> {
-        Ok(transacted_out(self.0.transact(context, transaction_in(request)?).await?))
+        let arrival = match request.arrival() {
+            v1::Arrival::Unspecified => Arrival::Required,
+            v1::Arrival::UnlessBlocked => Arrival::UnlessBlocked,
+            v1::Arrival::Skip => Arrival::Skip,
+        };
+        Ok(transacted_out(self.0.transact_with(context, transaction_in(request)?, arrival).await?))
     }
 }
 
@@ -143,7 +148,7 @@ fn put_in(put: v1::Put) -> Put {
 }
 
 fn transacted_out(done: Transacted) -> v1::TransactResponse {
-    let Transacted { published, versions, duplicate, unroutable, rejected, fan_out: _, transit: _ } = done;
+    let Transacted { published, versions, duplicate, unroutable, rejected, fan_out: _, transit } = done;
     let placed = |placed: Placed| v1::Placed {
         queue: placed.queue,
         positions: convert::positions_out(placed.positions),
@@ -155,5 +160,6 @@ fn transacted_out(done: Transacted) -> v1::TransactResponse {
         duplicate,
         unroutable,
         rejected,
+        in_transit: transit.is_some(),
     }
 }

@@ -3,6 +3,7 @@
 mod cluster;
 mod consumers;
 mod faults;
+mod jobs;
 mod partitioned;
 mod reservation;
 mod schedules;

@@ -27,8 +27,8 @@ class Job(BaseJob[T]):
     __slots__ = ()
 
     def transaction(self) -> Transaction:
-        """Starts a transaction. If the handler returns it, it commits with the acknowledgement."""
-        self._transactions.append(transaction := Transaction(self._source._link))
+        """Starts a transaction that requires the lease. If it is returned, it also acknowledges the job."""
+        self._transactions.add(transaction := Transaction(self._source._link))
         return transaction
 
     def local(self) -> "Client":

@@ -5,13 +5,14 @@ from __future__ import annotations
 import copy
 import json
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, overload
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from .. import _native
 from .._codec import Codec, T, codec_for
 from .._link import BoundLink, Link, LoopLink
 from .._resource import close_all
 from .._run import Run
+from .._transaction import BaseTransaction, Started
 from .._wire import PARTITIONS_MAX, convert, dump, integer
 from .._worker import run_all
 from ..errors import _from_wire
@@ -24,6 +25,8 @@ from ._worker import Transaction, Worker
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
+
+Tx = TypeVar("Tx", bound=BaseTransaction)
 
 
 def _connect(settings: str) -> _native.Engine:
@@ -42,7 +45,7 @@ class Client:
     _link_type: type[Link] = LoopLink
     _is_view = False
     # The client of `job.local()` reports its transactions to the job, so that a forgotten one fails it.
-    _started: list[Any] | None = None
+    _started: Started | None = None
 
     def __init__(
         self, endpoints: str | Sequence[str] | None = None, **options: Unpack[ClientOptions]
@@ -62,15 +65,15 @@ class Client:
     def bound_partition(self) -> int | None:
         return self._link.partition
 
-    def _view(self, partition: int | None, started: list[Any] | None) -> Self:
+    def _view(self, partition: int | None, started: Started | None) -> Self:
         view = copy.copy(self)
         view._link = self._link if partition is None else BoundLink(self._link, partition)
         view._is_view, view._started = True, started
         return view
 
-    def _track(self, transaction: T) -> T:
+    def _track(self, transaction: Tx) -> Tx:
         if self._started is not None:
-            self._started.append(transaction)
+            self._started.add(transaction)
         return transaction
 
     @overload

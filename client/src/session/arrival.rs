@@ -1,0 +1,64 @@
+//! How long a committed transaction waits for its messages to reach other partitions.
+//!
+//! All transactions of a partition share its outboxes, so steps keep their order without waiting. The wait
+//! only keeps a later publish that enters at another partition from overtaking them.
+
+use quorate_proto::v1;
+use quorate_proto::v1::require::Condition;
+use quorate_simpoint::{Bug, planted};
+
+use crate::error::{Error, Reason, Refusal};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wait {
+    /// A worker's commit, whose result nobody reads.
+    Never,
+    /// A step that the application commits itself. A target that is down or full must not hold up its loop.
+    UnlessBlocked,
+    /// Until the timeout, and then it succeeds: the caller must learn which messages were skipped.
+    UntilTimeout,
+    /// Until the timeout, and then it fails with [`Error::is_committed`].
+    Required,
+}
+
+impl Wait {
+    pub(super) fn of(request: &v1::TransactRequest) -> Self {
+        let holds = |one: &v1::Require| matches!(one.condition, Some(Condition::Held(_)));
+        if request.tolerance() != v1::Tolerance::Unspecified {
+            Self::UntilTimeout
+        } else if planted(Bug::TransitHoldsHandler) {
+            Self::Required
+        } else if request.arrival() == v1::Arrival::Skip {
+            Self::Never
+        } else if !request.settle.is_empty() || request.require.iter().any(holds) {
+            Self::UnlessBlocked
+        } else {
+            Self::Required
+        }
+    }
+
+    /// What an attempt asks of the server. Only a repetition waits for a blocked relay, off the stream.
+    pub(super) fn arrival(self, is_committed: bool) -> v1::Arrival {
+        match self {
+            Self::Never => v1::Arrival::Skip,
+            Self::UntilTimeout | Self::Required if is_committed => v1::Arrival::Unspecified,
+            _ => v1::Arrival::UnlessBlocked,
+        }
+    }
+}
+
+/// The error of a committed transaction whose wait ended early, or with `error`.
+pub(super) fn not_arrived(error: Option<Error>) -> Error {
+    if let Some(error) = error.filter(Error::is_committed) {
+        return error;
+    }
+    let refusal = Refusal {
+        reason: Reason::InTransit,
+        message: "the request is committed, but another partition has not taken it yet".into(),
+        action: "do not repeat it: it arrives when that partition is available".into(),
+        retry: false,
+        details: Default::default(),
+        unmet: None,
+    };
+    Error::Refused(refusal).unknown()
+}

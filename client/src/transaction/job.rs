@@ -1,0 +1,103 @@
+//! Makes a job's transaction require the job's lease, also when the handler commits it itself.
+
+use bytes::Bytes;
+use quorate_proto::v1;
+use quorate_proto::v1::require::Condition;
+use quorate_terms::limits::TRANSACTION_PARTS_MAX;
+
+use super::{Committed, Skipped, Transaction};
+use crate::consumer::{Delivery, PendingAck};
+use crate::error::{Error, Reason, Refusal, Unmet};
+
+/// The lease of a job. It does not keep the message in memory.
+#[derive(Clone)]
+pub(crate) struct JobLease {
+    lease: PendingAck,
+    position: u64,
+    partition: Option<u32>,
+    key: Bytes,
+}
+
+impl JobLease {
+    /// `None` if the message has no lease: it was acknowledged automatically, or made by hand.
+    pub(crate) fn of<T>(delivery: &Delivery<T>) -> Option<Self> {
+        delivery.renewal().map(|_| Self {
+            lease: delivery.pending_ack(),
+            position: delivery.position,
+            partition: delivery.partition(),
+            key: delivery.meta.key.clone(),
+        })
+    }
+}
+
+impl Transaction {
+    /// Treats the transaction as that of a job, like [`Job::transaction`](crate::Job::transaction).
+    #[doc(hidden)]
+    pub fn of_job<T>(mut self, job: &Delivery<T>) -> Self {
+        self.jobs.extend(JobLease::of(job));
+        self
+    }
+
+    /// [`Transaction::run`], if its jobs still have their leases.
+    pub(super) async fn run_for_jobs(&mut self) -> Result<(Committed, Skipped), Error> {
+        let mut jobs = std::mem::take(&mut self.jobs);
+        // A handler that has acknowledged its message itself has not lost it.
+        jobs.retain(|job| !job.lease.is_committed() && !self.settles(job));
+        if jobs.is_empty() {
+            return self.run().await;
+        }
+        self.forgotten = None;
+        let required = self.parts.require.len();
+        if required + jobs.len() + self.coordinated.len() <= TRANSACTION_PARTS_MAX {
+            let core = self.core.clone();
+            let leases = self.leases.clone();
+            match Box::pin(self.run_holding(&jobs)).await {
+                Err(error) if needs_another_partition(&error) => {}
+                done => return done,
+            }
+            self.parts.require.truncate(required);
+            self.parts.namespace = core.calls.namespace();
+            self.core = core;
+            self.leases = leases;
+        }
+        // One log entry cannot hold both, so the leases are checked just before.
+        for some in jobs.chunks(TRANSACTION_PARTS_MAX) {
+            Box::pin(Transaction::new(self.core.unbound()).run_holding(some)).await?;
+        }
+        Box::pin(self.run()).await
+    }
+
+    async fn run_holding(&mut self, jobs: &[JobLease]) -> Result<(Committed, Skipped), Error> {
+        // They come last, so that the application's requirements keep their indexes.
+        let first = self.parts.require.len();
+        for job in jobs {
+            let place = job.lease.place();
+            let held = v1::RequireHeld {
+                queue: place.queue.clone(),
+                subscription: place.subscription.clone(),
+                first_position: job.position,
+                count: 1,
+                first_token: job.lease.token(),
+            };
+            self.parts.require.push(v1::Require { condition: Some(Condition::Held(held)) });
+            self.leases.add_in(job.partition, &job.key);
+        }
+        self.run().await.map_err(|error| match error {
+            Error::Refused(Refusal { unmet: Some(Unmet::Require { nth, .. }), .. })
+                if (first..first + jobs.len()).contains(&nth) =>
+            {
+                Error::StaleLease { position: jobs[nth - first].position }
+            }
+            error => error,
+        })
+    }
+
+    fn settles(&self, job: &JobLease) -> bool {
+        self.acks.iter().any(|ack| ack.is(&job.lease))
+    }
+}
+
+fn needs_another_partition(error: &Error) -> bool {
+    let Error::Refused(refusal) = error else { return false };
+    matches!(refusal.reason, Reason::CrossPartition | Reason::PartitionRequired)
+}

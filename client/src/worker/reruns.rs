@@ -1,0 +1,81 @@
+//! Makes every rerun of a handler count against the rate limits.
+//!
+//! The worker's own limit is local. The subscription's counts leases, so under such a limit a message is
+//! released and leased again. What the worker knows about its conflicts waits here meanwhile.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::rate_limit::RateLimiter;
+use crate::calls::Caller;
+use crate::consumer::{Delivery, Outcome};
+use crate::subscriptions::Subscriptions;
+
+/// How long the worker relies on what it has read about the subscription's rate.
+const LIMIT_KNOWN_FOR: Duration = Duration::from_secs(5);
+const LIMIT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Another worker may get a released message, and its record then stays until it is displaced.
+const RELEASED_MAX: usize = 4096;
+
+/// The runs of one attempt that did not count.
+#[derive(Default)]
+pub(super) struct Races {
+    pub(super) count: u32,
+    /// Why the last one did not.
+    pub(super) last: String,
+}
+
+/// See the module. Shared by a worker's handlers.
+pub(super) struct Reruns {
+    pub(super) pace: RateLimiter,
+    /// Whether the subscription has a rate, and until when that is assumed.
+    is_limited: tokio::sync::Mutex<(bool, Instant)>,
+    /// By position and attempt. A queue with a rate has no partitions.
+    released: Mutex<BTreeMap<(u64, u32), Races>>,
+}
+
+impl Reruns {
+    pub(super) fn new(pace: RateLimiter) -> Self {
+        Self { pace, is_limited: (false, Instant::now()).into(), released: Mutex::default() }
+    }
+
+    /// Whether a rerun needs a new lease, because the subscription has a rate.
+    pub(super) async fn needs_lease<T>(&self, calls: &Caller, delivery: &Delivery<T>) -> bool {
+        // An automatically acknowledged message cannot be released.
+        if delivery.partition().is_some_and(|partition| partition > 0) || delivery.renewal().is_none() {
+            return false;
+        }
+        let mut known = self.is_limited.lock().await;
+        if Instant::now() >= known.1 {
+            let calls = Caller { timeout: LIMIT_TIMEOUT, ..calls.clone() };
+            let subscriptions = Subscriptions::new(calls, delivery.queue().into());
+            if let Ok(all) = Box::pin(subscriptions.options()).await {
+                known.0 = all.get(delivery.subscription()).is_some_and(|options| options.rate != 0);
+            }
+            known.1 = Instant::now() + LIMIT_KNOWN_FOR;
+        }
+        known.0
+    }
+
+    /// Releases a message for its rerun.
+    pub(super) fn release<T>(&self, delivery: &Delivery<T>, races: Races) {
+        let mut released = self.released.lock();
+        if released.len() == RELEASED_MAX {
+            released.pop_first();
+        }
+        released.insert((delivery.position, delivery.attempt), races);
+        delivery.settle_shared(Outcome::release());
+    }
+
+    pub(super) fn was_released<T>(&self, delivery: &Delivery<T>) -> bool {
+        self.released.lock().contains_key(&(delivery.position, delivery.attempt))
+    }
+
+    /// The races of a message that has just arrived.
+    pub(super) fn resume<T>(&self, delivery: &Delivery<T>) -> Races {
+        self.released.lock().remove(&(delivery.position, delivery.attempt)).unwrap_or_default()
+    }
+}
