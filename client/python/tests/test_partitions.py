@@ -163,3 +163,31 @@ async def test_asyncio_follows_and_works_locally(settings: dict[str, Any], order
         async with record:
             assert [(await queue.wait(key, PATIENCE)).result for key in KEYS] == [0, 1, 2, 3]
         assert [(await client.partition(n).kv.get("key")).json() for n in range(4)] == KEYS
+
+
+def test_receipts_name_the_real_partition_after_a_raise(client):
+    orders = client.queue("orders")
+    orders.create(partitions=2, shards=1)
+    orders.publish("warm-up", key="warm-up")
+    orders.repartition(6, remap_keys=True, shards=1)
+
+    def are_all_named():
+        named = {key: orders.publish(0, key=key).partition for key in "abcdefghij"}
+        assert all(found in (None, quorate.partition_of(key, 6)) for key, found in named.items())
+        return None not in named.values()
+
+    until(are_all_named)
+
+
+def test_a_commit_that_is_in_transit_is_not_reported_as_unknown(client, settings):
+    full = client.queue("full")
+    full.create(partitions=2, shards=1, max_length=1)
+    full.publish(0, partition=1)
+    with quorate.Client(**settings, timeout=3) as hasty, pytest.raises(errors.InTransitError) as raised:
+        hasty.transaction().publish(hasty.queue("full"), 1, partition=1).commit()
+    assert str(raised.value).startswith("the request is committed")
+    assert not raised.value.retryable
+    # Programs look for it as the cause of an unknown outcome.
+    assert isinstance(raised.value, errors.OutcomeUnknownError)
+    assert isinstance(raised.value.__cause__, errors.InTransitError)
+    full.delete()

@@ -15,7 +15,7 @@ use tokio::time::{Instant, MissedTickBehavior, Sleep};
 use tonic::{Status, Streaming};
 
 use super::close::{self, Answer, Closing};
-use super::ledger::{Freed, Item, Ledger};
+use super::ledger::{Item, Ledger};
 use super::shared::Shared;
 use super::stream::{Opener, Stream};
 use crate::backoff::Backoff;
@@ -117,7 +117,10 @@ impl Actor {
         };
         self.opener.resume(&stream.opened);
         loop {
-            let pause = match self.drive(stream).await {
+            self.shared.connected.send_replace(true);
+            let end = self.drive(stream).await;
+            self.shared.connected.send_replace(false);
+            let pause = match end {
                 End::Reopen { pause } => pause,
                 End::NoQueue => {
                     self.is_gone = Box::pin(self.opener.is_gone(&self.queue)).await;
@@ -260,10 +263,11 @@ impl Actor {
         };
         match message {
             Some(Response::Receipt(receipt)) => {
+                self.shared.note_relays(&receipt);
                 let freed = self.ledger.confirm(&receipt).ok_or_else(|| mismatch("a receipt"))?;
                 self.backoff.reset();
                 (self.obstacle, self.transit, self.is_gone) = (None, None, false);
-                self.free(freed);
+                self.shared.free(freed);
                 Ok(false)
             }
             Some(Response::Refused(refused)) => self.refused(refused),
@@ -301,7 +305,7 @@ impl Actor {
                 }
                 _ => {
                     let freed = self.ledger.refuse(first_seq, count, &error);
-                    self.free(freed.ok_or_else(|| mismatch("a rejection"))?);
+                    self.shared.free(freed.ok_or_else(|| mismatch("a rejection"))?);
                     match self.ends_with_refusal {
                         true => Err(End::Fatal(Error::Behind { cause: Box::new(error) })),
                         false => Ok(true),
@@ -417,7 +421,7 @@ impl Actor {
                     tracing::warn!(%error, "producer is disconnected; retrying");
                 }
                 // A node may not have heard of a new partition yet.
-                Err(error) if is_new && lacks_definition(&error) && !self.ledger.is_empty() => {
+                Err(error) if is_new && lacks_definition(&error) => {
                     tokio::time::sleep(self.backoff.wait(self.opener.router.random())).await;
                 }
                 Err(error) => return Err(error),
@@ -427,11 +431,6 @@ impl Actor {
 
     fn absorb(&mut self) {
         absorb(&mut self.taken, &mut self.ledger, &mut self.closing);
-    }
-
-    fn free(&self, freed: Freed) {
-        self.shared.messages.add_permits(freed.messages);
-        self.shared.bytes.add_permits(freed.bytes);
     }
 
     /// Answers everything that is left, in order, and lets nothing more in.

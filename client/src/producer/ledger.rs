@@ -10,18 +10,21 @@ use quorate_simpoint::{Bug, buggify, planted};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::receipt::Receipt;
+use super::keyless::Detour;
+use super::receipt::{Confirmed, Receipt};
 use crate::error::Error;
 
 /// A message that was handed in.
 pub(super) struct Item {
     /// Encoded.
     pub(super) message: Bytes,
-    /// Permits of the byte window that it holds.
+    /// Permits of the byte window that it holds. With 0, it counts against another session's window.
     pub(super) share: u32,
     pub(super) handed_in: Instant,
     pub(super) deadline: Instant,
-    pub(super) reply: oneshot::Sender<Result<Receipt, Error>>,
+    pub(super) reply: oneshot::Sender<Result<Confirmed, Error>>,
+    /// Set if another partition may take it.
+    pub(super) detour: Option<Detour>,
 }
 
 impl Item {
@@ -45,7 +48,7 @@ pub(super) struct Freed {
 
 impl Freed {
     fn add(&mut self, item: &Item) {
-        self.messages += 1;
+        self.messages += usize::from(item.share > 0);
         self.bytes += item.share as usize;
     }
 }
@@ -251,14 +254,16 @@ impl Ledger {
         let mut positions = receipt.positions.iter().flat_map(|run| {
             (0..u64::from(run.count)).map(move |i| (run.first_position.saturating_add(i), run.duplicate))
         });
+        if !batches.is_empty() {
+            self.confirmed = self.confirmed.max(receipt.first_seq + count - 1);
+        }
         let mut freed = Freed::default();
+        let partitions = receipt.partitions;
         let items = batches.into_iter().flat_map(|batch| batch.items);
         for (item, (position, duplicate)) in items.zip(&mut positions) {
             freed.add(&item);
-            let _ = item.reply.send(Ok(Receipt { position, duplicate }));
-        }
-        if freed.messages > 0 {
-            self.confirmed = self.confirmed.max(receipt.first_seq + count - 1);
+            let receipt = Receipt { position, duplicate };
+            let _ = item.reply.send(Ok(Confirmed { receipt, partitions, moved_to: None }));
         }
         Some(freed)
     }
@@ -267,7 +272,11 @@ impl Ledger {
     /// Only for what is not [stored](Ledger::is_stored).
     pub(super) fn refuse(&mut self, first_seq: u64, count: u64, error: &Error) -> Option<Freed> {
         let mut freed = Freed::default();
-        for item in self.take(first_seq, count)?.into_iter().flat_map(|batch| batch.items) {
+        for mut item in self.take(first_seq, count)?.into_iter().flat_map(|batch| batch.items) {
+            if let Some(detour) = item.detour.take().filter(|_| error.is_backpressure()) {
+                detour.start(item, error.clone());
+                continue;
+            }
             freed.add(&item);
             let _ = item.reply.send(Err(error.clone()));
         }

@@ -2,7 +2,7 @@ use super::*;
 use crate::error::{Reason, Refusal};
 use bytes::Bytes;
 
-type Answer = oneshot::Receiver<Result<Receipt, Error>>;
+type Answer = oneshot::Receiver<Result<Confirmed, Error>>;
 
 fn cutting(messages: usize, bytes: usize) -> Cutting {
     Cutting { messages, bytes, linger: Duration::ZERO, window: (usize::MAX, usize::MAX) }
@@ -12,7 +12,7 @@ fn item(body: &str) -> (Item, Answer) {
     let (reply, answer) = oneshot::channel();
     let message = Bytes::copy_from_slice(body.as_bytes());
     let (share, now) = (bytes(&message) as u32, Instant::now());
-    (Item { share, message, handed_in: now, deadline: now, reply }, answer)
+    (Item { share, message, handed_in: now, deadline: now, reply, detour: None }, answer)
 }
 
 fn filled(batch_messages: usize, bodies: &[&str]) -> (Ledger, Vec<Answer>) {
@@ -76,7 +76,7 @@ fn publish_confirmation_gives_each_message_in_the_batch_its_position() {
         ],
     });
     assert_eq!(freed.map(|freed| freed.messages), Some(3));
-    let got: Vec<_> = answers[..3].iter_mut().map(|a| a.try_recv().unwrap().unwrap()).collect();
+    let got: Vec<_> = answers[..3].iter_mut().map(|a| a.try_recv().unwrap().unwrap().receipt).collect();
     assert_eq!(got.iter().map(|r| r.position).collect::<Vec<_>>(), [5, 9, 10]);
     assert_eq!(got.iter().map(|r| r.duplicate).collect::<Vec<_>>(), [true, false, false]);
     assert_eq!((ledger.confirmed(), ledger.acked_seq(), ledger.unanswered()), (13, 13, 1));
@@ -113,7 +113,7 @@ fn batches_after_a_rejected_batch_get_new_sequence_numbers() {
     ledger.confirm(&receipt(12, 2, 1));
     ledger.confirm(&receipt(13, 3, 1));
     assert!(ledger.is_empty());
-    assert_eq!(answers[3].try_recv().unwrap().unwrap().position, 3);
+    assert_eq!(answers[3].try_recv().unwrap().unwrap().receipt.position, 3);
 }
 
 #[test]

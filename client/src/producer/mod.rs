@@ -2,7 +2,9 @@
 
 mod actor;
 mod close;
+mod keyless;
 mod ledger;
+mod raise;
 mod receipt;
 mod sessions;
 mod shared;
@@ -14,7 +16,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_terms::limits::{BODY_BYTES_MAX, PRODUCER_WINDOW_MAX, PUBLISH_MESSAGES_MAX, REQUEST_BYTES_MAX};
-use quorate_terms::partitions::PARTITIONS_MAX;
 use tokio::sync::oneshot;
 use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
@@ -30,8 +31,9 @@ use crate::settings::millis;
 use crate::trace::Tracer;
 
 use actor::Command;
+use keyless::Detour;
 use ledger::{Cutting, Item};
-use sessions::{Session, Sessions, Settings};
+use sessions::{Choice, Session, Sessions, Settings};
 
 pub use receipt::{Pending, Receipt};
 
@@ -182,7 +184,7 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
         let ttl_ms = millis("ttl", self.ttl)?;
         let opener = stream::Opener::new(&calls, session.clone(), ttl_ms, self.queue.clone());
         let stream = opener.open(calls.deadline()).await.map_err(Failed::of_change)?;
-        let (last_seq, partitions) = (stream.opened.last_seq, stream.opened.partitions.min(PARTITIONS_MAX));
+        let last_seq = stream.opened.last_seq;
         let window_bytes = u32::try_from(self.window_bytes).unwrap_or(u32::MAX);
         let cutting = Cutting {
             messages: self.batch_messages,
@@ -192,10 +194,11 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
         };
         let (queue, timeout) = (self.queue.as_str().into(), calls.timeout);
         // A stored prefix can be promised only by a single session.
-        let is_direct = partitions > 1 && !is_named && !self.ends_with_refusal && calls.bound().is_none();
+        let is_direct = !is_named && !self.ends_with_refusal && calls.bound().is_none();
         let (name, ends_with_refusal) = (session.clone(), self.ends_with_refusal);
-        let settings = Settings { calls, queue: self.queue, name, ttl_ms, cutting, ends_with_refusal };
-        let sessions = Sessions::new(settings, (opener, stream), is_direct);
+        let settings =
+            Settings { calls, queue: self.queue, name, ttl_ms, cutting, ends_with_refusal, is_direct };
+        let sessions = Sessions::new(settings, opener, stream);
         Ok(Producer {
             encoder: Mutex::new(Encoder::new(self.codec.content_type())),
             codec: self.codec,
@@ -203,7 +206,6 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
             tracer,
             session,
             last_seq,
-            partitions,
             timeout,
             window_bytes,
             sessions,
@@ -223,8 +225,8 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
 ///
 /// On a partitioned queue all of this holds for each partition, which has its own session and window. If one
 /// fails, the others go on. A named session, or one that ends with a refusal, instead sends everything
-/// through partition 0, which is slower. If the queue gains partitions, the server relays what belongs
-/// elsewhere; open a new producer to send it directly again.
+/// through partition 0, which is slower. Messages without a key avoid partitions that are down or full. If
+/// the queue gains partitions, the producer follows within seconds, and the server relays meanwhile.
 ///
 /// Dropping the producer stops it immediately and leaves the session to expire on the server.
 /// [`Producer::close`] shuts down gracefully.
@@ -246,10 +248,9 @@ pub struct Producer<T, C> {
     encoder: Mutex<Encoder>,
     session: String,
     last_seq: u64,
-    partitions: u32,
     timeout: Duration,
     window_bytes: u32,
-    sessions: Sessions,
+    sessions: Arc<Sessions>,
     of: PhantomData<fn() -> T>,
 }
 
@@ -295,8 +296,19 @@ impl<T, C: Codec<T>> Producer<T, C> {
             context.put_into(&mut message.meta);
         }
         let body = self.codec.encode(&message.value).map_err(Error::Encode)?;
-        let (Session { shared, commands, .. }, partition) =
-            self.sessions.choose(&message.meta, self.partitions);
+        let _routing = unconstrained(self.sessions.routing.read()).await;
+        let Choice { session, route, is_keyless } = loop {
+            let now = Instant::now();
+            let choice = self.sessions.choose(&message.meta, now);
+            if !choice.is_keyless
+                || !choice.session.is_connecting(now)
+                || Box::pin(self.sessions.connects(&choice.session)).await
+            {
+                break choice;
+            }
+            self.sessions.open_all();
+        };
+        let Session { shared, commands, .. } = &*session;
         let message = self.encoder.lock().encode(message.meta, body);
         if message.len() > REQUEST_BYTES_MAX {
             let problem =
@@ -311,11 +323,13 @@ impl<T, C: Codec<T>> Producer<T, C> {
         let room_bytes = unconstrained(shared.bytes.acquire_many(share)).await.map_err(closed)?;
         let (reply, receipt) = oneshot::channel();
         let handed_in = Instant::now();
-        let item = Item { message, share, handed_in, deadline: handed_in + self.timeout, reply };
+        let detour = route.entry.filter(|_| is_keyless);
+        let detour = detour.map(|from| Detour { sessions: Arc::downgrade(&self.sessions), from });
+        let item = Item { message, share, handed_in, deadline: handed_in + self.timeout, reply, detour };
         commands.send(Command::Send(item)).map_err(|_| shared.failure())?;
         room.forget();
         room_bytes.forget();
-        Ok(Pending { receipt, partition })
+        Ok(Pending { receipt, route })
     }
 }
 
@@ -330,9 +344,9 @@ impl<T, C> Producer<T, C> {
         self.last_seq
     }
 
-    /// Number of partitions that the queue had when this producer was opened; 0 if it had none.
+    /// Number of partitions of the queue, as far as this producer has learned it; 0 if it has none.
     pub fn partitions(&self) -> u32 {
-        self.partitions
+        self.sessions.table.lock().partitions
     }
 
     /// Waits until every message sent so far is confirmed or has failed.

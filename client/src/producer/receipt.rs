@@ -2,7 +2,7 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use tokio::sync::oneshot;
 use tokio::task::coop::unconstrained;
@@ -41,15 +41,46 @@ pub struct Receipt {
 #[must_use = "await this to find out whether the message was stored"]
 #[derive(Debug)]
 pub struct Pending {
-    pub(super) receipt: oneshot::Receiver<Result<Receipt, Error>>,
+    pub(super) receipt: oneshot::Receiver<Result<Confirmed, Error>>,
+    pub(super) route: Route,
+}
+
+/// A receipt, with what tells the message's partition.
+#[derive(Debug)]
+pub(super) struct Confirmed {
+    pub(super) receipt: Receipt,
+    /// The count by which the server relayed the message; 0 if it did not say.
+    pub(super) partitions: u32,
+    /// The partition that took the message after another was full.
+    pub(super) moved_to: Option<u32>,
+}
+
+/// Where a message is sent.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Route {
+    /// The partition that it belongs to, if that is known.
     pub(super) partition: Option<u32>,
+    /// The count from which that was computed; `None` if the message names its partition.
+    pub(super) count: Option<u32>,
+    /// The partition of its session, if the queue is known to have partitions.
+    pub(super) entry: Option<u32>,
+}
+
+impl Route {
+    fn confirm(&mut self, confirmed: &Confirmed) {
+        self.partition = match confirmed.receipt.position {
+            0 => self.partition.filter(|_| self.count.is_none_or(|count| count == confirmed.partitions)),
+            _ => confirmed.moved_to.or(self.entry),
+        };
+    }
 }
 
 impl Pending {
-    /// The message's partition, by the count that the queue had when the producer was opened. `None` if it
-    /// had none, or if the server chooses one.
+    /// The message's partition; `None` if the queue has none, or if it is not known. Before the receipt it is
+    /// only the expected one, which is wrong if the count was just raised, or if a message without a key meets
+    /// a full partition. For the real one, await `&mut pending` first.
     pub fn partition(&self) -> Option<u32> {
-        self.partition
+        self.route.partition
     }
 }
 
@@ -57,10 +88,15 @@ impl Future for Pending {
     type Output = Result<Receipt, Error>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        // The task answers everything before it ends; it was aborted by the producer's drop.
         // The receipts of a batch are taken in one turn, so that the room they free is filled by one batch.
-        Pin::new(&mut unconstrained(&mut self.receipt)).poll(cx).map(|answer| {
-            answer.unwrap_or_else(|_| Err(Error::Unknown { cause: Box::new(Error::Closed("producer")) }))
-        })
+        let answer = ready!(Pin::new(&mut unconstrained(&mut self.receipt)).poll(cx));
+        let confirmed = answer.unwrap_or_else(|_| Err(aborted()))?;
+        self.route.confirm(&confirmed);
+        Poll::Ready(Ok(confirmed.receipt))
     }
+}
+
+/// A session's task answers everything before it ends, unless the producer was dropped.
+pub(super) fn aborted() -> Error {
+    Error::Closed("producer").unknown()
 }

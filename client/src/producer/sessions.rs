@@ -1,27 +1,26 @@
 //! A producer's sessions: one, or one for each partition that it has sent to.
 
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::sync::Arc;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
 use quorate_terms::partitions::PARTITIONS_MAX;
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{RwLock, mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::actor::{Actor, Command};
+use super::keyless::{Health, Run};
 use super::ledger::{Cutting, Ledger};
+use super::raise::Recount;
+use super::receipt::Route;
 use super::shared::Shared;
 use super::stream::{Opener, Stream};
 use crate::calls::Caller;
 use crate::error::Error;
 use crate::message::Meta;
 use crate::partitioned::destination;
-
-/// Messages without a key stay with one partition for this long at most, besides the linger.
-const RUN_MAX: Duration = Duration::from_millis(5);
 
 /// What all sessions of a producer have in common.
 pub(super) struct Settings {
@@ -31,101 +30,120 @@ pub(super) struct Settings {
     pub(super) ttl_ms: u64,
     pub(super) cutting: Cutting,
     pub(super) ends_with_refusal: bool,
+    /// Each message is sent to its own partition, if the queue has partitions.
+    pub(super) is_direct: bool,
 }
 
-/// The handle of one session. Dropping it stops the session's task.
+/// The handle of one session.
 pub(super) struct Session {
     pub(super) shared: Arc<Shared>,
     pub(super) commands: mpsc::UnboundedSender<Command>,
+    pub(super) health: Health,
     task: JoinHandle<()>,
 }
 
 /// See the module.
 pub(super) struct Sessions {
-    settings: Settings,
-    first: Session,
-    /// Those of the partitions from 1 on; none if everything goes through the first.
-    others: Box<[OnceLock<Session>]>,
-    run: Mutex<Run>,
+    pub(super) settings: Settings,
+    first: Arc<Session>,
+    pub(super) table: Mutex<Table>,
+    /// A send reads it from choosing its session until its message is queued. A raise writes it.
+    pub(super) routing: RwLock<()>,
     /// A send need not be polled within the runtime.
-    runtime: Handle,
+    pub(super) runtime: Handle,
 }
 
-/// Consecutive messages without a key, which go to one partition.
-struct Run {
-    partition: u32,
-    left: usize,
-    until: Instant,
+/// Which session gets a message.
+pub(super) struct Table {
+    /// The queue's count, as far as the producer has followed it.
+    pub(super) partitions: u32,
+    /// By partition; empty if everything goes through the first session.
+    pub(super) direct: Vec<Option<Arc<Session>>>,
+    pub(super) run: Run,
+    pub(super) recount: Recount,
+}
+
+/// Where a message goes.
+pub(super) struct Choice {
+    pub(super) session: Arc<Session>,
+    pub(super) route: Route,
+    /// Any other partition would do as well.
+    pub(super) is_keyless: bool,
 }
 
 impl Sessions {
-    /// With `is_direct`, each message is sent to its own partition.
-    pub(super) fn new(settings: Settings, (mut opener, stream): (Opener, Stream), is_direct: bool) -> Self {
-        let (mut others, mut partition, last_seq) = (Vec::new(), 0, stream.opened.last_seq);
+    pub(super) fn new(settings: Settings, mut opener: Opener, stream: Stream) -> Arc<Self> {
+        let partitions = stream.opened.partitions.min(PARTITIONS_MAX);
+        let last_seq = stream.opened.last_seq;
+        let is_direct = settings.is_direct && partitions > 1;
+        let mut start = 0;
         if is_direct {
-            let partitions = stream.opened.partitions.min(PARTITIONS_MAX);
-            others.resize_with(partitions as usize - 1, OnceLock::new);
             // Producers that send only a few messages must not all choose the same partition.
-            partition = (opener.router.random().next_u64() % u64::from(partitions)) as u32;
+            start = (opener.router.random().next_u64() % u64::from(partitions)) as u32;
             opener.resume(&stream.opened);
             opener.bind_to_first();
         }
         let first = Session::start(&settings, opener, (!is_direct).then_some(stream), last_seq);
-        let run = Mutex::new(Run { partition, left: 0, until: Instant::now() });
-        Self { settings, first, others: others.into(), run, runtime: Handle::current() }
+        let mut direct = Vec::new();
+        if is_direct {
+            direct.push(Some(first.clone()));
+            direct.resize(partitions as usize, None);
+        }
+        let table = Table { partitions, direct, run: Run::new(start), recount: Recount::new(partitions) };
+        Arc::new(Self {
+            settings,
+            first,
+            table: table.into(),
+            routing: RwLock::new(()),
+            runtime: Handle::current(),
+        })
     }
 
-    /// The session for a message, and the message's partition if that is known.
-    pub(super) fn choose(&self, meta: &Meta, partitions: u32) -> (&Session, Option<u32>) {
-        if partitions == 0 {
-            return (&self.first, None);
+    pub(super) fn choose(self: &Arc<Self>, meta: &Meta, now: Instant) -> Choice {
+        let mut table = self.table.lock();
+        let choice = self.choose_in(&mut table, meta, now);
+        self.follow_raises(&mut table, &choice.session, now);
+        choice
+    }
+
+    fn choose_in(&self, table: &mut Table, meta: &Meta, now: Instant) -> Choice {
+        let through_first = |route| Choice { session: self.first.clone(), route, is_keyless: false };
+        if table.partitions == 0 {
+            return through_first(Route::default());
         }
-        let partition = destination(meta, partitions);
-        if self.others.is_empty() {
-            let bound = self.settings.calls.bound().filter(|bound| *bound < partitions);
-            return (&self.first, partition.or(bound));
+        let partition = destination(meta, table.partitions);
+        let count = meta.partition().is_none().then_some(table.partitions);
+        if table.direct.is_empty() {
+            let bound = self.settings.calls.bound();
+            let own = bound.filter(|bound| *bound < table.partitions);
+            return through_first(Route { partition: partition.or(own), count, entry: bound.or(Some(0)) });
         }
-        let partition = partition.unwrap_or_else(|| self.rotate(partitions));
+        let is_keyless = partition.is_none();
+        let partition = partition.unwrap_or_else(|| table.rotate(self.settings.cutting, now));
         // The server judges a partition beyond the known count: the queue may have been raised.
-        let Some(slot) = self.slot(partition) else { return (&self.first, Some(partition)) };
-        let session = slot.get_or_init(|| {
-            let (Settings { calls, name, ttl_ms, .. }, _runtime) = (&self.settings, self.runtime.enter());
-            let mut opener = Opener::new(&calls.partition(partition), name.clone(), *ttl_ms, String::new());
+        let entry = if partition < table.partitions { partition } else { 0 };
+        let route = Route { partition: Some(partition), count, entry: Some(entry) };
+        Choice { session: self.session(table, entry), route, is_keyless }
+    }
+
+    /// The session of a partition, which is opened on first use.
+    pub(super) fn session(&self, table: &mut Table, partition: u32) -> Arc<Session> {
+        let open = || {
+            let Settings { calls, queue, name, ttl_ms, .. } = &self.settings;
+            let _runtime = self.runtime.enter();
+            // If the queue had no partitions at first, the first session has this name in partition 0.
+            let name = if partition == 0 { format!("{name}-0") } else { name.clone() };
+            let mut opener = Opener::new(&calls.partition(partition), name, *ttl_ms, queue.clone());
             opener.added = Some((calls.clone(), partition));
             Session::start(&self.settings, opener, None, 0)
-        });
-        (session, Some(partition))
+        };
+        table.direct[partition as usize].get_or_insert_with(open).clone()
     }
 
-    fn slot(&self, partition: u32) -> Option<&OnceLock<Session>> {
-        self.others.get((partition as usize).checked_sub(1)?)
-    }
-
-    /// The room in a partition's window; `None` if its session has failed.
-    fn room(&self, partition: u32) -> Option<usize> {
-        let session = self.slot(partition).map_or(Some(&self.first), OnceLock::get);
-        let Some(Session { shared, .. }) = session else { return Some(self.settings.cutting.window.0) };
-        (!shared.messages.is_closed()).then(|| shared.messages.available_permits())
-    }
-
-    /// The partition for a message that may go anywhere. It changes with each batch, to the next one with the
-    /// most room, so that slow and failed partitions are avoided.
-    fn rotate(&self, partitions: u32) -> u32 {
-        let (Cutting { messages, linger, window, .. }, now) = (self.settings.cutting, Instant::now());
-        let mut run = self.run.lock();
-        let is_filling = self.room(run.partition).is_some_and(|room| (1..window.0).contains(&room));
-        if run.left == 0 || now >= run.until || !is_filling {
-            // Of equals, `max_by_key` takes the last.
-            let following = (1..=partitions).rev().map(|offset| (run.partition + offset) % partitions);
-            let partition = following.max_by_key(|partition| self.room(*partition)).unwrap_or(0);
-            *run = Run { partition, left: messages, until: now + linger + RUN_MAX };
-        }
-        run.left -= 1;
-        run.partition
-    }
-
-    fn all(&self) -> Vec<&Session> {
-        std::iter::once(&self.first).chain(self.others.iter().filter_map(OnceLock::get)).collect()
+    fn all(&self) -> Vec<Arc<Session>> {
+        let table = self.table.lock();
+        let added = table.direct.iter().flatten().filter(|session| !Arc::ptr_eq(session, &self.first));
+        std::iter::once(&self.first).chain(added).cloned().collect()
     }
 
     pub(super) fn abort(&self) {
@@ -133,35 +151,39 @@ impl Sessions {
     }
 
     pub(super) async fn flush(&self) -> Result<(), Error> {
+        let all = self.all();
         let mut flushes = Vec::new();
-        for session in self.all() {
+        for session in &all {
             flushes.push(session.flush(&self.settings));
         }
         join_all(flushes).await.into_iter().collect()
     }
 
     pub(super) async fn close(&self) -> Result<(), Error> {
+        // All first, since a message may still move from one session to another.
+        let flushed = self.flush().await;
+        let all = self.all();
         let mut closes = Vec::new();
-        for session in self.all() {
+        // The session of a partition that is down has nothing left to send, and expires.
+        for session in all.iter().filter(|it| Arc::ptr_eq(it, &self.first) || *it.shared.connected.borrow()) {
             closes.push(session.close(&self.settings));
         }
-        join_all(closes).await.into_iter().collect()
+        flushed.and(join_all(closes).await.into_iter().collect())
     }
 }
 
 impl Session {
     /// Without a stream, the task opens one while messages wait.
-    fn start(settings: &Settings, opener: Opener, stream: Option<Stream>, last_seq: u64) -> Self {
+    fn start(settings: &Settings, opener: Opener, stream: Option<Stream>, last_seq: u64) -> Arc<Self> {
         let (messages, bytes) = settings.cutting.window;
-        let (messages, bytes) = (Semaphore::new(messages), Semaphore::new(bytes));
-        let shared = Arc::new(Shared { messages, bytes, failed: Mutex::new(None) });
+        let shared = Arc::new(Shared::new(messages, bytes));
         #[expect(clippy::disallowed_methods, reason = "the window bounds the messages")]
         let (commands, inbox) = mpsc::unbounded_channel();
         let ledger = Ledger::new(last_seq, settings.cutting);
         let ends = (settings.calls.timeout, settings.ends_with_refusal);
         let task =
             Actor::new(opener, settings.queue.clone(), ledger, inbox, shared.clone(), ends).start(stream);
-        Self { shared, commands, task }
+        Arc::new(Self { shared, commands, health: Health::new(), task })
     }
 
     async fn flush(&self, settings: &Settings) -> Result<(), Error> {
@@ -172,7 +194,6 @@ impl Session {
     }
 
     async fn close(&self, settings: &Settings) -> Result<(), Error> {
-        self.flush(settings).await?;
         let (reply, closed) = oneshot::channel();
         let deadline = settings.calls.deadline();
         self.commands.send(Command::Close { reply, deadline }).map_err(|_| self.shared.failure())?;

@@ -1,8 +1,13 @@
-//! State shared by a producer and its task: the in-flight window and the fatal error.
+//! State shared by a producer and a session's task: the in-flight window, the session's health and its
+//! fatal error.
+
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use quorate_proto::v1;
+use tokio::sync::{Semaphore, watch};
 
+use super::ledger::Freed;
 use crate::error::Error;
 
 /// See the module.
@@ -12,10 +17,41 @@ pub(super) struct Shared {
     pub(super) bytes: Semaphore,
     /// Why the producer came to its end.
     pub(super) failed: Mutex<Option<Error>>,
+    /// Whether the session has a stream to a leader.
+    pub(super) connected: watch::Sender<bool>,
+    /// The count by which the server last relayed a message, and at least 1; 0 once that has been read.
+    relayed_by: AtomicU32,
 }
 
 impl Shared {
+    pub(super) fn new(messages: usize, bytes: usize) -> Self {
+        Self {
+            messages: Semaphore::new(messages),
+            bytes: Semaphore::new(bytes),
+            failed: Mutex::new(None),
+            connected: watch::Sender::new(false),
+            relayed_by: AtomicU32::new(0),
+        }
+    }
+
     pub(super) fn failure(&self) -> Error {
         self.failed.lock().clone().unwrap_or(Error::Closed("producer"))
+    }
+
+    pub(super) fn free(&self, freed: Freed) {
+        self.messages.add_permits(freed.messages);
+        self.bytes.add_permits(freed.bytes);
+    }
+
+    pub(super) fn note_relays(&self, receipt: &v1::Receipt) {
+        if receipt.positions.iter().any(|run| run.first_position == 0) {
+            self.relayed_by.store(receipt.partitions.max(1), Ordering::Relaxed);
+        }
+    }
+
+    /// The count by which a message was relayed since the last call, if one was.
+    pub(super) fn take_relayed(&self) -> Option<u32> {
+        let is_set = self.relayed_by.load(Ordering::Relaxed) != 0;
+        is_set.then(|| self.relayed_by.swap(0, Ordering::Relaxed))
     }
 }

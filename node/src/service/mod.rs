@@ -26,6 +26,7 @@ pub mod diagnose;
 pub mod error;
 pub mod find;
 pub mod idempotency;
+mod key_use;
 pub mod kv;
 pub mod layout;
 mod lead;

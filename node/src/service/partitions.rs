@@ -79,6 +79,17 @@ impl Service {
         partitions: u32,
         remap_keys: bool,
     ) -> Result<(), CommandError> {
+        let served = context.served()?;
+        let look = |state: &StateReader<'_>| {
+            served.key_use.check(&served.shard, state, context.namespace(), &name, partitions)
+        };
+        // Without the confirmation, the command is refused anyway or changes nothing.
+        if remap_keys
+            && (2..=PARTITIONS_MAX).contains(&partitions)
+            && let (Some(refusal), _) = self.query(context, [Need::Any(&name)], look).await?
+        {
+            return Err(refusal.into());
+        }
         let create = CreateQueue { namespace: context.namespace().into(), name, ..CreateQueue::default() };
         let command = PartitionQueue {
             create,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 use super::admission::Admission;
-use super::{Service, idempotency, publish, rates, relay, routed, schedules};
+use super::{Service, idempotency, key_use, publish, rates, relay, routed, schedules};
 use crate::cluster::Members;
 use crate::cluster::directory::is_listed;
 use crate::shards::{Shard, ShardId};
@@ -22,6 +22,7 @@ pub(super) struct Served {
     pub(super) turns: routed::Turns,
     pub(super) relays: relay::Relays,
     pub(super) idempotency: idempotency::Sessions,
+    pub(super) key_use: key_use::KeyUse,
     /// Ends its background tasks.
     pub(super) stop: CancellationToken,
 }
@@ -54,6 +55,7 @@ impl Service {
             turns: routed::Turns::default(),
             relays: relay::Relays::default(),
             idempotency: idempotency::Sessions::default(),
+            key_use: key_use::KeyUse::default(),
             stop: self.0.stopping.child_token(),
         });
         self.0.directory.add(served.shard.clone());

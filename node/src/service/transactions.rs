@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_machine::command::{
-    Cancel, Publish, PublishTo, Put, Report, Require, SettleLease, TakeParked, Transact,
+    Cancel, Op, Publish, PublishTo, Put, Report, Require, SettleLease, TakeParked, Transact,
 };
 use quorate_machine::limits::{SETTLE_RANGES_MAX, TRANSACTION_MESSAGES_MAX, TRANSACTION_PARTS_MAX};
 use quorate_machine::read;
@@ -284,6 +284,9 @@ impl Service {
         let reasons = self.reasons(shard, transaction.settle.iter().map(|(_, _, range)| range));
         let command = transaction.into_command(shard, context.namespace().into(), reasons)?;
         let command = check(context, Transact { routes, exchange_routes, ..command }.into())?;
+        if let Some(Op::Transact(checked)) = command.op() {
+            context.served()?.key_use.note(checked);
+        }
         let again = is_routed.then(|| command.clone());
         let mut done = match (self.propose_with::<Transact>(context, command, room).await, again) {
             (Err(CommandError::Refused(Refusal::Postponed)), Some(command)) => {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_client::{Error, Pending, Producer};
+use quorate_client::{Error, Producer};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
@@ -60,15 +60,22 @@ pub(super) async fn publish(state: Arc<State>, (id, messages): (u64, Vec<Outgoin
     drop((producer, data));
     let mut results = Vec::new();
     for pending in sent {
-        let partition = pending.as_ref().ok().and_then(Pending::partition);
-        match (async { pending?.await }.await, results.last_mut()) {
-            (Ok(receipt), Some(Published::Stored(first, count, duplicate, of)))
-                if (first.0 + *count, *duplicate, *of)
-                    == (receipt.position, receipt.duplicate, partition) =>
+        let confirmed = async {
+            let mut pending = pending?;
+            Ok::<_, Error>(((&mut pending).await?, pending.partition()))
+        };
+        match (confirmed.await, results.last_mut()) {
+            (Ok((receipt, partition)), Some(Published::Stored(first, count, duplicate, of)))
+                if receipt.position != 0
+                    && first.0 != 0
+                    && (first.0 + *count, *duplicate, *of)
+                        == (receipt.position, receipt.duplicate, partition) =>
             {
                 *count += 1
             }
-            (Ok(it), _) => results.push(Published::Stored(Big(it.position), 1, it.duplicate, partition)),
+            (Ok((it, partition)), _) => {
+                results.push(Published::Stored(Big(it.position), 1, it.duplicate, partition))
+            }
             (Err(error), _) => results.push(Published::Failed(failure::describe(&error))),
         }
     }

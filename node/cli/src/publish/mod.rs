@@ -198,6 +198,7 @@ impl Run<'_> {
         let Some((number, pending)) = self.pending.front_mut() else { return std::future::pending().await };
         let number = *number;
         let first = poll_fn(|cx| Pin::new(&mut *pending).poll_unpin(cx)).await;
+        self.report.stored_in(pending.partition());
         self.pending.pop_front();
         self.take(number, first);
         while let Some((number, pending)) = self.pending.front_mut() {

@@ -55,6 +55,13 @@ impl Report {
         };
     }
 
+    /// A single message without a key may have moved away from a full partition.
+    pub(super) fn stored_in(&mut self, partition: Option<u32>) {
+        if let (Target::Partition(_), Some(number)) = (self.target, partition.filter(|_| self.whole)) {
+            self.target = Target::Partition(number);
+        }
+    }
+
     pub(super) fn stored(&mut self, line: u64, receipt: Receipt) {
         self.has_relayed |= receipt.position == 0;
         self.published += 1;

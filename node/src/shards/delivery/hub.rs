@@ -128,6 +128,11 @@ impl Hub {
         self.consumers.lock().get(&consumer).is_some_and(|k| k.generation == generation)
     }
 
+    /// Whether the consumer has had a stream to this leader.
+    pub fn was_here(&self, consumer: u64) -> bool {
+        self.consumers.lock().get(&consumer).is_some_and(|known| known.was_here)
+    }
+
     /// Sees every change of the outboxes to other partitions from now on.
     pub fn transit_changes(&self) -> tokio::sync::watch::Receiver<()> {
         self.transit.subscribe()

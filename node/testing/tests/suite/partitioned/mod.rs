@@ -5,7 +5,9 @@
 mod admin;
 mod flow;
 mod outage;
+mod raising;
 mod steps;
+mod transit;
 
 use std::future::Future;
 use std::time::Duration;
@@ -31,6 +33,16 @@ async fn start(partitions: u32) -> (TestCluster, Client) {
 async fn create(client: &Client, name: &str, partitions: u32) {
     let by_key = SubscriptionSettings { order: DeliveryOrder::Key, ..SubscriptionSettings::default() };
     client.queues().create_partitioned(name, partitions, 1, by_key, QueueSettings::default()).await.unwrap();
+}
+
+/// Creates a queue with two partitions of this length, and fills partition 1.
+async fn create_with_full_partition(client: &Client, name: &str, length: u64) {
+    let settings = QueueSettings { max_length: Some(length), ..QueueSettings::default() };
+    client.queues().create_partitioned(name, 2, 1, SubscriptionSettings::default(), settings).await.unwrap();
+    let producer = client.queue::<u32>(name).producer().open().await.unwrap();
+    for _ in 0..length {
+        producer.publish(Message::new(u32::MAX).partition(1)).await.unwrap();
+    }
 }
 
 /// A key that belongs to this partition.

@@ -68,3 +68,38 @@ async fn unreachable_partition_is_reported_in_stats_and_does_not_block_the_other
     assert!(producer.flush().await.is_err());
     attach(&client, 1).await.detach().await.unwrap();
 }
+
+#[tokio::test]
+async fn new_producer_and_consumer_work_around_a_partition_that_is_down() {
+    let (cluster, cut) = (TestCluster::start().await, Cut::default());
+    let (subscription, settings) = Default::default();
+    cluster.client().queues().create_partitioned("q", 2, 0, subscription, settings).await.unwrap();
+    cut.cut.send_replace(true);
+    let client = Client::builder().endpoints(cluster.endpoints()).connector(cut).build().unwrap();
+    let producer = client.queue::<u32>("q").producer().open().await.unwrap();
+    let mut consumer = attach(&client, 8).await;
+    for n in 0..8 {
+        producer.publish(n).await.unwrap();
+        let delivery = next(&mut consumer).await;
+        assert_eq!(delivery.value, n);
+        delivery.ack().await.unwrap();
+    }
+    producer.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn messages_without_a_key_are_refused_only_when_every_partition_is_full() {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    create_with_full_partition(&client, "q", 8).await;
+    let producer = client.queue::<u32>("q").producer().open().await.unwrap();
+    for n in 0..8 {
+        let mut pending = producer.send(n).await.unwrap();
+        producer.flush().await.unwrap();
+        assert_eq!(length(&client, "q").await, 9 + u64::from(n));
+        assert_eq!((&mut pending).await.unwrap().position, 1 + u64::from(n));
+        assert_eq!(pending.partition(), Some(0));
+    }
+    refused(producer.publish(8).await, &Reason::QueueFull);
+    producer.close().await.unwrap();
+}

@@ -1,0 +1,93 @@
+//! Follows a raised partition count without reordering a key.
+//!
+//! Until then the server relays what belongs elsewhere, and confirms it on arrival. So the producer changes
+//! its count only at a moment when all its messages are confirmed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_terms::partitions::PARTITIONS_MAX;
+use tokio::time::{Instant, timeout};
+
+use super::sessions::{Session, Sessions, Table};
+use super::stream::Opener;
+use crate::partitioned::{RECOUNT_TIMEOUT, recount, recount_at};
+use crate::random;
+
+/// The least time between two attempts that relayed messages cause.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// How long new messages are held back for earlier ones. After that the old count stays for now.
+const DRAIN_MAX: Duration = Duration::from_secs(1);
+/// The lifetime of the session that only asks for the count.
+const PROBE_TTL_MS: u64 = 1000;
+
+/// When the count is read next.
+pub(super) struct Recount {
+    at: Instant,
+    /// The same after a message was relayed unexpectedly.
+    earliest: Instant,
+    is_running: bool,
+}
+
+impl Recount {
+    pub(super) fn new(partitions: u32) -> Self {
+        Self { at: recount_at(partitions), earliest: Instant::now(), is_running: false }
+    }
+}
+
+impl Sessions {
+    /// Reads the count in the background, if that is due or `session` has seen a sign of a raise.
+    pub(super) fn follow_raises(self: &Arc<Self>, table: &mut Table, session: &Session, now: Instant) {
+        if table.recount.is_running || now < table.recount.earliest {
+            return;
+        }
+        let relayed = session.shared.take_relayed();
+        let is_raised =
+            relayed.is_some_and(|count| self.settings.is_direct || count > table.partitions.max(1));
+        if !is_raised && (now < table.recount.at || !self.settings.is_direct) {
+            return;
+        }
+        table.recount.is_running = true;
+        let sessions = self.clone();
+        self.runtime.spawn(async move {
+            let has_given_up = sessions.follow(is_raised).await.is_none();
+            let mut table = sessions.table.lock();
+            let at = recount_at(table.partitions);
+            let earliest = if has_given_up { at } else { Instant::now() + RETRY_AFTER };
+            table.recount = Recount { at, earliest, is_running: false };
+        });
+    }
+
+    /// `None` if a partition did not answer in time.
+    async fn follow(&self, is_raised: bool) -> Option<()> {
+        let known = self.table.lock().partitions;
+        if !is_raised && recount(&self.settings.calls, &self.settings.queue).await? <= known {
+            return Some(());
+        }
+        let partitions = self.settled_count().await?;
+        if partitions <= known.max(1) {
+            return Some(());
+        }
+        let drained = async {
+            let routing = self.routing.write().await;
+            // A failed session keeps its keys, so that none continues after a gap.
+            self.flush().await.ok().map(|()| routing)
+        };
+        let _routing = timeout(DRAIN_MAX, drained).await.ok()??;
+        let mut table = self.table.lock();
+        table.partitions = partitions;
+        if self.settings.is_direct {
+            table.direct.resize(partitions as usize, None);
+        }
+        Some(())
+    }
+
+    /// A new session gets the count only once all partitions have it, and 0 before.
+    async fn settled_count(&self) -> Option<u32> {
+        let calls = &self.settings.calls;
+        let name = random::name(calls.router.random());
+        let opener = Opener::new(calls, name, PROBE_TTL_MS, self.settings.queue.clone());
+        let stream = Box::pin(opener.open(Instant::now() + RECOUNT_TIMEOUT)).await.ok()?;
+        Some(stream.opened.partitions.min(PARTITIONS_MAX))
+    }
+}

@@ -1,0 +1,124 @@
+//! Refuses to raise a queue's partition count while that would break running workers.
+//!
+//! Beside a partitioned lease, a transaction can use only that partition's keys and messages. A worker that
+//! uses others would fail after its side effects, until its messages are parked. So the leader of partition 0
+//! remembers which queues it has seen settled beside keys or cancels.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_machine::command::{Condition, IDEMPOTENCY_PREFIX, SettleLease, Transact};
+use quorate_machine::read::{self, ConsumerInfo, ReadError};
+use quorate_machine::reply::Refusal;
+use quorate_machine::store::Read;
+use quorate_terms::partitions::{REPLY_PREFIX, bind, split};
+use tokio::time::Instant;
+
+use crate::shards::Shard;
+
+const REMEMBERED_FOR: Duration = Duration::from_secs(7 * 86_400);
+/// The most namespaces, and the most queues of each.
+const REMEMBERED_MAX: usize = 1024;
+
+/// By namespace and queue, when it was last settled beside keys or cancels.
+#[derive(Default)]
+pub(super) struct KeyUse(Mutex<BTreeMap<String, BTreeMap<String, Instant>>>);
+
+impl KeyUse {
+    pub(super) fn note(&self, transaction: &Transact) {
+        if transaction.settle.is_empty() || !depends_on_partition(transaction) {
+            return;
+        }
+        let (namespace, None | Some(0)) = split(&transaction.namespace) else { return };
+        let mut all = self.0.lock();
+        let queues = entry(&mut all, namespace, BTreeMap::new);
+        let now = Instant::now();
+        for SettleLease { queue, .. } in &transaction.settle {
+            *entry(queues, queue, || now) = now;
+        }
+    }
+
+    /// The refusal of this count for a queue, if it would break consumers that are attached.
+    pub(super) fn check(
+        &self,
+        shard: &Shard,
+        state: &impl Read,
+        namespace: &str,
+        queue: &str,
+        partitions: u32,
+    ) -> Result<Option<Refusal>, ReadError> {
+        let mut noted = self.0.lock().get(split(namespace).0).cloned().unwrap_or_default();
+        noted.retain(|_, at| at.elapsed() < REMEMBERED_FOR);
+        let first = bind(namespace, 0);
+        let before = read::partitions(state, &first, queue)?;
+        let refuse =
+            |problem: String| Ok(Some(Refusal::Invalid { field: "partitions", problem: problem.into() }));
+        if before == 0 {
+            let consumers = consumers(state, &first, queue)?;
+            let uses = if noted.contains_key(queue) && !consumers.is_empty() {
+                "use"
+            } else if consumers.iter().any(|it| is_inherited(it, shard))
+                && read::namespace(state, split(&first).0)?.keys > 0
+            {
+                "may use"
+            } else {
+                return Ok(None);
+            };
+            return refuse(format!(
+                "the running workers of {queue:?} {uses} KV keys, requirements or cancels in their transactions. \
+                 With partitions, those fail or see another KV store. Stop the workers first; then keep such \
+                 state under the message's key with job.local(), or change it from an unpartitioned queue"
+            ));
+        }
+        for other in noted.keys().filter(|other| *other != queue) {
+            let Ok(count @ 2..) = read::partitions(state, &first, other) else { continue };
+            let loses_keys = count != partitions && (before == count || before == partitions);
+            if loses_keys && !consumers(state, &first, other)?.is_empty() {
+                return refuse(format!(
+                    "only queues with {partitions} partitions could then use local keys, but the running workers \
+                     of {other:?}, which has {count}, use them too. Stop those first, and raise both queues"
+                ));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Whether it uses a key other than that of a reply, or messages other than its leases.
+fn depends_on_partition(transaction: &Transact) -> bool {
+    let is_own = |key: &str| !key.starts_with(REPLY_PREFIX) && !key.starts_with(IDEMPOTENCY_PREFIX);
+    let mut conditions = transaction.require.iter().filter_map(|one| one.condition.as_ref());
+    !transaction.cancel.is_empty()
+        || !transaction.take_parked.is_empty()
+        || transaction.put.iter().any(|put| is_own(&put.key))
+        || conditions.any(|condition| match condition {
+            Condition::Version(version) => is_own(&version.key),
+            Condition::Held(_) => false,
+            _ => true,
+        })
+}
+
+/// Whether its transactions may have gone to another leader.
+fn is_inherited(consumer: &ConsumerInfo, shard: &Shard) -> bool {
+    consumer.generation > 1 || !shard.hub.was_here(consumer.consumer)
+}
+
+fn consumers(state: &impl Read, namespace: &str, queue: &str) -> Result<Vec<ConsumerInfo>, ReadError> {
+    let mut all = Vec::new();
+    for sub in read::subs(state, namespace, queue)? {
+        all.extend(read::consumers_of(state, namespace, queue, &sub.name)?);
+    }
+    Ok(all)
+}
+
+/// Allocates only for a new name.
+fn entry<'a, V>(map: &'a mut BTreeMap<String, V>, name: &str, new: impl FnOnce() -> V) -> &'a mut V {
+    if !map.contains_key(name) {
+        if map.len() == REMEMBERED_MAX {
+            map.pop_first();
+        }
+        map.insert(name.into(), new());
+    }
+    map.get_mut(name).expect("it was just inserted")
+}
