@@ -92,7 +92,7 @@ impl Router {
     {
         let (mut backoff, mut maybe_applied) = (None, false);
         loop {
-            let failed = match self.current().call(deadline, patience, &attempt).await {
+            let failed = match self.calling().call(deadline, patience, &attempt).await {
                 Ok(led) => return Ok(led),
                 Err(failed) => failed,
             };
@@ -121,7 +121,7 @@ impl Router {
         F: Fn(Channel) -> Fut,
         Fut: Future<Output = Result<T, Status>>,
     {
-        self.current().call_any(only, deadline, attempt).await
+        self.calling().call_any(only, deadline, attempt).await
     }
 
     /// See [`ShardRouter::lost`].
@@ -134,14 +134,22 @@ impl Router {
         self.of(current.lane).moved_from(current).await
     }
 
-    /// See [`ShardRouter::gone_from`].
-    pub(crate) async fn gone_from(&self, current: &Leader) -> bool {
-        self.of(current.lane).gone_from(current).await
+    /// See [`ShardRouter::await_gone`].
+    pub(crate) async fn await_gone(&self, current: &Leader) {
+        self.of(current.lane).await_gone(current).await;
     }
 
     /// See [`ShardRouter::no_leader`].
     pub(crate) fn no_leader(&self, started: Instant) -> Error {
         self.current().no_leader(started)
+    }
+
+    /// The router for a call. New routers take their addresses from the first, so that one learns too.
+    fn calling(&self) -> Arc<ShardRouter> {
+        let router = self.current();
+        self.shared.first.keep_learning();
+        router.keep_learning();
+        router
     }
 
     fn current(&self) -> Arc<ShardRouter> {

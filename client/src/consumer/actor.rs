@@ -27,8 +27,6 @@ use crate::status::{Verdict, judge};
 
 /// Deadlines and silence are looked at this often.
 const TICK: Duration = Duration::from_millis(100);
-/// After so long without a word on a stream where nothing is due, the leader is asked whether it is there.
-const IDLE: Duration = Duration::from_secs(2);
 /// Commands taken over at once.
 const COMMANDS_AT_ONCE: usize = 1024;
 
@@ -168,7 +166,8 @@ impl Actor {
         let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut probe: Fuse<BoxFuture<'static, bool>> = Fuse::terminated();
-        let idle = tokio::time::sleep(IDLE);
+        let mut watch: Fuse<BoxFuture<'static, ()>> = Fuse::terminated();
+        let idle = tokio::time::sleep(SILENCE);
         let ask = ask_interval(&stream.attached);
         let sync = tokio::time::sleep(ask);
         tokio::pin!(idle, sync);
@@ -181,7 +180,7 @@ impl Actor {
                 biased;
                 response = limit::read(&mut stream.responses, self.limit.as_deref(), is_awaited), if room => {
                     // A slow link is no reason to leave a leader that answers.
-                    (heard, probe) = (Instant::now(), Fuse::terminated());
+                    (heard, probe, watch) = (Instant::now(), Fuse::terminated(), Fuse::terminated());
                     silence.broken();
                     if let Err(end) = self.take(&stream, response) {
                         return end;
@@ -205,18 +204,17 @@ impl Actor {
                     permit.send(v1::ReceiveRequest { request: self.next() });
                 }
                 () = self.shared.room(), if !room => {}
-                moved = &mut probe => {
-                    if moved {
-                        return End::Again { pause: false };
-                    }
-                }
+                moved = &mut probe => if moved {
+                    break;
+                },
+                () = &mut watch => break,
                 () = &mut idle => {
-                    if heard.elapsed() >= IDLE && self.todo.is_idle() {
-                        let (router, leader) = (self.opener.router.clone(), stream.leader.clone());
-                        probe = async move { router.gone_from(&leader).await }.boxed().fuse();
+                    let is_silent = heard.elapsed() >= SILENCE;
+                    if is_silent && watch.is_terminated() {
+                        watch = self.watch_leader(&stream);
                     }
                     self.shared.nudge();
-                    idle.as_mut().reset(Instant::now() + IDLE);
+                    idle.as_mut().reset(if is_silent { Instant::now() } else { heard } + SILENCE);
                 }
                 () = &mut sync => sync.as_mut().reset(self.sync(ask)),
                 _ = tick.tick(), if !self.todo.is_idle() => {
@@ -232,6 +230,13 @@ impl Actor {
             }
         }
         End::Again { pause: false }
+    }
+
+    /// Resolves when the leader of a silent stream has been replaced.
+    fn watch_leader(&self, stream: &Stream) -> Fuse<BoxFuture<'static, ()>> {
+        let router = self.opener.router.clone();
+        let leader = stream.leader.clone();
+        async move { router.await_gone(&leader).await }.boxed().fuse()
     }
 
     /// Ends what has waited too long for the leader.

@@ -18,10 +18,11 @@ use crate::error::Error;
 use crate::message::{Meta, decode};
 use crate::router::Leader;
 use crate::select::Start;
+use crate::silence::SILENCE;
 use crate::status::{Verdict, judge};
 
-/// After so long without a word the leader is asked whether it is there.
-const IDLE: Duration = Duration::from_secs(2);
+/// A wait for messages returns after this long, so that the reader can look for new partitions.
+const IDLE: Duration = Duration::from_secs(5);
 
 /// A stored message, returned by a [`Reader`](super::Reader).
 ///
@@ -173,13 +174,21 @@ impl Log {
             self.open().await?;
         }
         let Some(stream) = &mut self.stream else { return Ok(()) };
-        let Ok(part) = tokio::time::timeout(IDLE, stream.message()).await else {
-            // Nothing new, or nobody there.
-            if let Some(leader) = &self.leader
-                && self.calls.router.gone_from(leader).await
-            {
-                self.stream = None;
+        let gone = async {
+            tokio::time::sleep(SILENCE).await;
+            match &self.leader {
+                Some(leader) => Box::pin(self.calls.router.await_gone(leader)).await,
+                None => std::future::pending().await,
             }
+        };
+        let part = tokio::select! {
+            biased;
+            part = stream.message() => Some(part),
+            () = gone => None,
+            () = tokio::time::sleep(IDLE) => return Ok(()),
+        };
+        let Some(part) = part else {
+            self.stream = None;
             return Ok(());
         };
         match part {

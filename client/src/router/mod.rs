@@ -1,19 +1,17 @@
 //! Leader discovery: routes calls to the leader, with redirects, retries and failover.
 
 mod liveness;
+mod members;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use futures::future::{OptionFuture, TryFutureExt as _};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use parking_lot::Mutex;
-use quorate_proto::v1;
-use quorate_proto::v1::cluster_client::ClusterClient;
 use quorate_simpoint::buggify;
-use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 
@@ -24,6 +22,7 @@ use crate::error::{EndpointAnswer, Error, Reason};
 use crate::random::Random;
 use crate::redirects::Redirects;
 use crate::status::{Verdict, in_transit, judge};
+use members::members;
 
 /// An attempt that takes longer is given up and made elsewhere: a node that hangs must not use up a whole
 /// call. Each time it happens the next attempt gets twice as long, since a cluster may just be slow.
@@ -32,8 +31,6 @@ pub(crate) const ATTEMPT_FIRST: Duration = Duration::from_secs(1);
 pub(crate) const ATTEMPT_MAX: Duration = Duration::from_secs(8);
 /// A call that any node may answer is made at the next one, too, after so long without an answer.
 const HEDGE: Duration = Duration::from_millis(250);
-/// How long a node may take to say who the members are.
-const ASK: Duration = Duration::from_millis(500);
 /// Redirects that are followed without a pause before the client assumes an election.
 const HOPS_MAX: u32 = 2;
 
@@ -44,11 +41,16 @@ pub(crate) struct ShardRouter {
     lane: Lane,
     random: Arc<dyn Random>,
     known: Mutex<Known>,
+    learning: Once,
+    /// The new leader that a slow call last found, and when. Locked by the call that is looking for one.
+    successor: tokio::sync::Mutex<Option<(Instant, Address)>>,
 }
 
 struct Known {
     /// Endpoints given by the user first, then members as they become known.
     addresses: Vec<Address>,
+    /// How many of them the user gave.
+    given: usize,
     channels: BTreeMap<Address, Made>,
     answers: BTreeMap<Address, String>,
     leader: Option<Address>,
@@ -56,8 +58,9 @@ struct Known {
     next: usize,
     /// The leader that was asked for the members.
     members_from: Option<Address>,
-    /// The channel on which the leader last passed a check, and when.
-    checked: Option<(Link, Instant)>,
+    /// What the members call that leader. Behind a load balancer, the client calls it otherwise.
+    advertised: Option<Address>,
+    checked: Option<liveness::Check>,
 }
 
 /// A channel, and when it was made.
@@ -84,6 +87,8 @@ pub(crate) struct Leader {
     channel_made: Instant,
     /// The real leader, if `address` only forwards to it.
     behind: Option<Address>,
+    /// What the members call the node at `address`, if that is known.
+    advertised: Option<Address>,
 }
 
 /// A call that failed, and whether one of its attempts may have taken effect.
@@ -110,22 +115,34 @@ impl ShardRouter {
         random: Arc<dyn Random>,
     ) -> Self {
         let known = Known {
+            given: addresses.len(),
             addresses,
             channels: BTreeMap::new(),
             answers: BTreeMap::new(),
             leader: None,
             next: 0,
             members_from: None,
+            advertised: None,
             checked: None,
         };
         let headers = Headers { credentials, redirects: Redirects::default(), shard: 0 };
-        Self { connector, headers, lane: (0, 0), random, known: Mutex::new(known) }
+        Self {
+            connector,
+            headers,
+            lane: (0, 0),
+            random,
+            known: Mutex::new(known),
+            learning: Once::new(),
+            successor: Default::default(),
+        }
     }
 
     /// A router to a shard of the same cluster.
     pub(crate) fn sibling(&self, lane: Lane, credentials: Credentials) -> Self {
-        let addresses = self.known.lock().addresses.clone();
-        let mut sibling = Self::new(addresses, self.connector.clone(), credentials, self.random.clone());
+        let known = self.known.lock();
+        let mut sibling =
+            Self::new(known.addresses.clone(), self.connector.clone(), credentials, self.random.clone());
+        sibling.known.get_mut().given = known.given;
         (sibling.headers.shard, sibling.lane) = (lane.0, lane);
         sibling
     }
@@ -184,8 +201,9 @@ impl ShardRouter {
                 return Err(Failed { error: self.out_of_time(started, busy), maybe_applied });
             }
             let link = (lane.0, address.clone(), channel_made);
-            let result = timeout(patience.min(deadline - now), attempt(channel, link)).await;
-            if result.is_err() {
+            let limit = patience.min(deadline - now);
+            let result = self.unless_replaced(&address, limit, maybe_applied, attempt(channel, link)).await;
+            if result.is_none() {
                 patience = (patience * 2).min(ATTEMPT_MAX);
                 self.connect_anew(&address);
                 // An attempt that the deadline cut short must not hide why the earlier ones failed.
@@ -194,14 +212,11 @@ impl ShardRouter {
                 }
             }
             // A node's own errors have details.
-            let is_silent = !matches!(&result, Ok(Err(status)) if !status.details().is_empty());
+            let is_silent = !matches!(&result, Some(Err(status)) if !status.details().is_empty());
             let referrer =
                 redirect.take().filter(|(_, to)| *to == address && is_silent).map(|(from, _)| from);
             let verdict = match answer_of(result) {
-                Ok(value) => {
-                    let behind = self.found(&address).await;
-                    return Ok(Led { value, leader: Leader { lane, address, channel_made, behind } });
-                }
+                Ok(value) => return Ok(Led { value, leader: self.leader_at(address, channel_made).await }),
                 Err(verdict) => verdict,
             };
             asked += 1;
@@ -271,7 +286,7 @@ impl ShardRouter {
                     () = tokio::time::sleep_until(next_at), if !left.is_empty() => {
                         let Some(address) = left.pop_front() else { continue };
                         let call = timeout(patience, attempt(self.channel(&address)?.0));
-                        asking.push(async move { (address, call.await) });
+                        asking.push(async move { (address, call.await.ok()) });
                         next_at = Instant::now() + HEDGE;
                     }
                 }
@@ -365,6 +380,12 @@ impl ShardRouter {
         is_new
     }
 
+    async fn leader_at(&self, address: Address, channel_made: Instant) -> Leader {
+        let behind = self.found(&address).await;
+        let advertised = self.known.lock().advertised.clone().filter(|_| behind.is_none());
+        Leader { lane: self.lane, address, channel_made, behind, advertised }
+    }
+
     /// Notes that `answered` serves calls. Returns the leader, if that node only forwards to it.
     async fn found(&self, answered: &Address) -> Option<Address> {
         let channel = {
@@ -374,6 +395,7 @@ impl ShardRouter {
             let is_new = known.members_from.as_ref() != Some(answered);
             if is_new {
                 known.members_from = Some(answered.clone());
+                known.advertised = None;
             }
             known.channels.get(answered).filter(|_| is_new).map(|(channel, _)| channel.clone())
         };
@@ -392,42 +414,12 @@ impl ShardRouter {
         }
         Some(behind)
     }
-
-    fn learn(&self, answer: &v1::MembersResponse) {
-        let leader = leader_of(answer).map(|leader| leader.to_string());
-        if let Some(former) = self.headers.redirects.unreachable().filter(|it| Some(it) != leader.as_ref()) {
-            self.headers.redirects.forget(&former);
-        }
-        let mut known = self.known.lock();
-        for member in &answer.members {
-            if let Ok(address) = Address::parse(&member.client_addr)
-                && !known.addresses.contains(&address)
-            {
-                known.addresses.push(address);
-            }
-        }
-    }
 }
 
-fn answer_of<T>(result: Result<Result<T, Status>, Elapsed>) -> Result<T, Verdict> {
+fn answer_of<T>(result: Option<Result<T, Status>>) -> Result<T, Verdict> {
     match result {
-        Ok(Ok(value)) => Ok(value),
-        Ok(Err(status)) => Err(judge(&status)),
-        Err(_) => Err(Verdict::Again { answer: "timed out".into(), applied: true, busy: false }),
+        Some(Ok(value)) => Ok(value),
+        Some(Err(status)) => Err(judge(&status)),
+        None => Err(Verdict::Again { answer: "timed out".into(), applied: true, busy: false }),
     }
-}
-
-async fn members(channel: Channel) -> Option<v1::MembersResponse> {
-    members_within(ASK, channel).await
-}
-
-async fn members_within(patience: Duration, channel: Channel) -> Option<v1::MembersResponse> {
-    let mut client = ClusterClient::new(channel);
-    let answer = timeout(patience, client.members(v1::MembersRequest {})).await.ok()?;
-    answer.ok().map(tonic::Response::into_inner)
-}
-
-fn leader_of(answer: &v1::MembersResponse) -> Option<Address> {
-    let member = answer.members.iter().find(|member| member.id == answer.leader_id)?;
-    Address::parse(&member.client_addr).ok()
 }

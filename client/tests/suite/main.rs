@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)] // a test fails by panicking
 
 mod consumer;
+mod failover;
 mod fake;
 mod leader;
 mod otel;

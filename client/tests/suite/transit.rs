@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_client::{Error, Reason};
+use quorate_client::{Error, Job, Reason};
 
 use crate::fake::pipes::in_memory;
 
@@ -12,6 +12,7 @@ fn assert_in_transit(error: &Error) {
         matches!(error, Error::Unknown { .. }) && error.reason() == Some(&Reason::InTransit),
         "{error:?}"
     );
+    assert!(error.is_committed() && !error.to_string().contains("unknown"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -40,4 +41,18 @@ async fn queue_deletion_is_retried_while_messages_are_in_transit_between_shards(
     client.queues().delete("q").await.unwrap();
     fake.state.lock().queue_answers = ["IN_TRANSIT", "UNKNOWN_QUEUE"].into();
     assert_in_transit(&client.queues().delete("q").await.unwrap_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn worker_does_not_repeat_a_step_that_an_older_server_reports_in_transit() {
+    let ([fake], client) = in_memory(Duration::from_secs(600));
+    fake.state.lock().log.push(Bytes::from("m"));
+    fake.state.lock().leases.insert(101, 1);
+    fake.state.lock().in_transit = true;
+    let worker = client.raw_queue("q").worker().start(async |job: Job<Bytes>| job.transaction().put("1", ""));
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    worker.stop().await.unwrap();
+    let state = fake.state.lock();
+    assert_eq!(state.commits, [1]);
+    assert!(state.settles.iter().all(|settle| settle.ranges.is_empty()), "the message is not released");
 }

@@ -35,12 +35,13 @@ impl Cluster for Fake {
     }
 
     async fn members(&self, _: Request<v1::MembersRequest>) -> Result<Response<v1::MembersResponse>, Status> {
-        if self.state.lock().silent {
-            std::future::pending::<()>().await;
-        }
-        let client_addr = self.state.lock().leader_addr.clone().unwrap_or_else(|| self.address.clone());
-        let member = v1::Member { id: 1, client_addr, ..Default::default() };
-        Ok(Response::new(v1::MembersResponse { members: vec![member], leader_id: 1, ..Default::default() }))
+        self.unless_frozen().await;
+        let state = self.state.lock();
+        let leader = state.leader_addr.clone().unwrap_or_else(|| self.address.clone());
+        let addresses = std::iter::once(leader).chain(state.followers.clone());
+        let member = |(id, client_addr)| v1::Member { id, client_addr, ..Default::default() };
+        let members = (1..).zip(addresses).map(member).collect();
+        Ok(Response::new(v1::MembersResponse { members, leader_id: 1, ..Default::default() }))
     }
 
     async fn status(&self, _: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
@@ -199,6 +200,7 @@ impl Queues for Fake {
         &self,
         _: Request<v1::ListQueuesRequest>,
     ) -> Result<Response<v1::ListQueuesResponse>, Status> {
+        self.unless_frozen().await;
         self.gate()?;
         Ok(Response::new(v1::ListQueuesResponse::default()))
     }

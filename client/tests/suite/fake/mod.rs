@@ -50,6 +50,8 @@ pub struct State {
     pub leader_elsewhere: Option<String>,
     /// What the members are said to call the leader, if not by the address here.
     pub leader_addr: Option<String>,
+    /// The addresses of the members besides the leader.
+    pub followers: Vec<String>,
     /// Answers every call with this reason.
     pub refuse_all: Option<&'static str>,
     pub calls: u64,
@@ -73,6 +75,8 @@ pub struct State {
     pub queue_answers: VecDeque<&'static str>,
     /// Like a server from before the commit stream.
     pub no_commit_stream: bool,
+    /// Like a server that ignores `arrival`, and waits in vain for the messages of transactions.
+    pub in_transit: bool,
     /// How many transactions each request had.
     pub commits: Vec<usize>,
 }
@@ -125,6 +129,12 @@ impl Fake {
 
     pub fn bodies(&self) -> Vec<String> {
         self.state.lock().log.iter().map(|body| String::from_utf8(body.to_vec()).unwrap()).collect()
+    }
+
+    async fn unless_frozen(&self) {
+        if self.state.lock().silent {
+            std::future::pending::<()>().await;
+        }
     }
 
     fn gate(&self) -> Result<(), Status> {
@@ -376,6 +386,7 @@ impl Producer for Fake {
         request: Request<Streaming<v1::PublishRequest>>,
     ) -> Result<Response<Self::PublishStream>, Status> {
         self.gate()?;
+        self.unless_frozen().await;
         let mut requests = request.into_inner();
         let first = requests.message().await?.and_then(|message| message.request);
         let Some(publish_request::Request::Open(request)) = first else {

@@ -12,7 +12,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::Fake;
 
-/// The port is the index of the fake, plus one.
+/// The port is the index of the fake, plus one. Any host name leads to it.
 struct Pipes(Vec<mpsc::Sender<DuplexStream>>);
 
 impl Connector for Pipes {
@@ -28,12 +28,19 @@ impl Connector for Pipes {
 
 /// Starts `N` fakes, and a client that knows them in this order.
 pub fn in_memory<const N: usize>(timeout: Duration) -> ([Fake; N], Client) {
+    with_endpoints(timeout, (1..=N).map(|port| format!("fake:{port}")))
+}
+
+/// Starts `N` fakes, and a client that knows only these addresses.
+pub fn with_endpoints<const N: usize>(
+    timeout: Duration,
+    endpoints: impl IntoIterator<Item = impl Into<String>>,
+) -> ([Fake; N], Client) {
     let mut pipes = Pipes(Vec::new());
     let fakes = std::array::from_fn(|index| {
         let (connect, accept) = mpsc::channel(8);
         pipes.0.push(connect);
         Fake::serve(format!("fake:{}", index + 1), ReceiverStream::new(accept).map(Ok))
     });
-    let endpoints = fakes.each_ref().map(|fake| format!("http://{}", fake.address));
     (fakes, Client::builder().endpoints(endpoints).connector(pipes).timeout(timeout).build().unwrap())
 }

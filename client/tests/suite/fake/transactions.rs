@@ -6,7 +6,7 @@ use quorate_proto::v1;
 use quorate_proto::v1::transactions_server::Transactions;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::Fake;
+use super::{Fake, refusal};
 
 type Answer<T> = Result<Response<T>, Status>;
 
@@ -34,7 +34,10 @@ impl Transactions for Fake {
         }
         let answer = move |v1::CommitRequest { transactions }| {
             state.lock().commits.push(transactions.len());
-            let results = transactions.iter().map(committed).map(v1::commit_result::Result::Committed);
+            let results = transactions.iter().map(|request| match state.lock().in_transit {
+                true => v1::commit_result::Result::Refused(refusal("IN_TRANSIT").unwrap()),
+                false => v1::commit_result::Result::Committed(committed(request)),
+            });
             v1::CommitResponse { results: results.map(|it| v1::CommitResult { result: Some(it) }).collect() }
         };
         Ok(Response::new(requests.into_inner().map_ok(answer).boxed()))

@@ -1,0 +1,101 @@
+//! Keeps the list of addresses current, so that a client outlives every node that it was given.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use quorate_proto::v1;
+use quorate_proto::v1::cluster_client::ClusterClient;
+use tokio::time::timeout;
+
+use super::ShardRouter;
+use crate::connect::{Address, Channel};
+
+/// How long a node may take to say who the members are.
+pub(super) const ASK: Duration = Duration::from_millis(500);
+/// How often the members are read again. Open streams would never show a change.
+const REFRESH: Duration = Duration::from_secs(5);
+
+impl ShardRouter {
+    /// From now on the members are read regularly, for as long as the router is in use.
+    pub(crate) fn keep_learning(self: &Arc<Self>) {
+        self.learning.call_once(|| drop(tokio::spawn(keep_learning(Arc::downgrade(self)))));
+    }
+
+    async fn refresh(&self) {
+        let leader = self.known.lock().leader.clone();
+        if let Some(leader) = leader
+            && let Some(answer) = self.members_at(&leader).await
+            && leader_of(&answer).is_some()
+        {
+            return self.learn(&answer);
+        }
+        // Any node may be out of date, so what it lacks is not forgotten.
+        let addresses = self.known.lock().addresses.clone();
+        let mut asking: FuturesUnordered<_> =
+            addresses.iter().map(|address| self.members_at(address)).collect();
+        while let Some(answer) = asking.next().await {
+            answer.iter().for_each(|answer| self.add_members(answer));
+        }
+    }
+
+    pub(super) async fn members_at(&self, address: &Address) -> Option<v1::MembersResponse> {
+        members(self.channel(address).ok()?.0).await
+    }
+
+    /// Takes over what the node that serves the calls says.
+    pub(super) fn learn(&self, answer: &v1::MembersResponse) {
+        let leader = leader_of(answer);
+        let named = leader.as_ref().map(Address::to_string);
+        if let Some(former) = self.headers.redirects.unreachable().filter(|it| Some(it) != named.as_ref()) {
+            self.headers.redirects.forget(&former);
+        }
+        self.add_members(answer);
+        let Some(leader) = leader else { return };
+        let current: Vec<Address> = addresses_of(answer).collect();
+        let known = &mut *self.known.lock();
+        // The address of a removed node would slow down every search for the leader.
+        let is_removed =
+            |address: &mut Address| !current.contains(address) && Some(&*address) != known.leader.as_ref();
+        for removed in known.addresses.extract_if(known.given.., is_removed) {
+            known.channels.remove(&removed);
+        }
+        known.advertised = Some(leader);
+    }
+
+    fn add_members(&self, answer: &v1::MembersResponse) {
+        let mut known = self.known.lock();
+        for address in addresses_of(answer) {
+            if !known.addresses.contains(&address) {
+                known.addresses.push(address);
+            }
+        }
+    }
+}
+
+async fn keep_learning(router: Weak<ShardRouter>) {
+    loop {
+        tokio::time::sleep(REFRESH).await;
+        let Some(router) = router.upgrade() else { return };
+        Box::pin(router.refresh()).await;
+    }
+}
+
+pub(super) async fn members(channel: Channel) -> Option<v1::MembersResponse> {
+    members_within(ASK, channel).await
+}
+
+pub(super) async fn members_within(patience: Duration, channel: Channel) -> Option<v1::MembersResponse> {
+    let mut client = ClusterClient::new(channel);
+    let answer = timeout(patience, client.members(v1::MembersRequest {})).await.ok()?;
+    answer.ok().map(tonic::Response::into_inner)
+}
+
+fn addresses_of(answer: &v1::MembersResponse) -> impl Iterator<Item = Address> {
+    answer.members.iter().filter_map(|member| Address::parse(&member.client_addr).ok())
+}
+
+pub(super) fn leader_of(answer: &v1::MembersResponse) -> Option<Address> {
+    let member = answer.members.iter().find(|member| member.id == answer.leader_id)?;
+    Address::parse(&member.client_addr).ok()
+}
