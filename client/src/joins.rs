@@ -191,7 +191,7 @@ impl Transaction {
     /// # Errors
     /// As for [`Transaction::commit`].
     pub async fn commit_with_outcomes(mut self) -> Result<(Committed, Vec<StepOutcome>), Error> {
-        let done = self.respond().await?;
+        let done = self.run_for_jobs().await?;
         let outcomes = done.outcomes.iter().copied().map(StepOutcome::from_wire).collect();
         Ok((transaction::results(done).0, outcomes))
     }

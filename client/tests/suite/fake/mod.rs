@@ -50,6 +50,8 @@ pub struct State {
     pub leader_elsewhere: Option<String>,
     /// What the members are said to call the leader, if not by the address here.
     pub leader_addr: Option<String>,
+    /// The addresses of the members besides the leader.
+    pub followers: Vec<String>,
     /// Answers every call with this reason.
     pub refuse_all: Option<&'static str>,
     pub calls: u64,
@@ -73,6 +75,8 @@ pub struct State {
     pub queue_answers: VecDeque<&'static str>,
     /// Like a server from before the commit stream.
     pub no_commit_stream: bool,
+    /// Like a server that ignores `arrival`, and waits in vain for the messages of transactions.
+    pub in_transit: bool,
     /// How many transactions each request had.
     pub commits: Vec<usize>,
 }
@@ -125,6 +129,12 @@ impl Fake {
 
     pub fn bodies(&self) -> Vec<String> {
         self.state.lock().log.iter().map(|body| String::from_utf8(body.to_vec()).unwrap()).collect()
+    }
+
+    async fn unless_frozen(&self) {
+        if self.state.lock().silent {
+            std::future::pending::<()>().await;
+        }
     }
 
     fn gate(&self) -> Result<(), Status> {
@@ -221,7 +231,11 @@ impl State {
             }
             positions.push(v1::PositionRun { first_position: session.stored[seq - 1], count: 1, duplicate });
         }
-        publish_response::Response::Receipt(v1::Receipt { first_seq: batch.first_seq, positions })
+        publish_response::Response::Receipt(v1::Receipt {
+            first_seq: batch.first_seq,
+            positions,
+            partitions: 0,
+        })
     }
 
     /// Ends the session; an error if nobody is told, with or without a status.
@@ -372,6 +386,7 @@ impl Producer for Fake {
         request: Request<Streaming<v1::PublishRequest>>,
     ) -> Result<Response<Self::PublishStream>, Status> {
         self.gate()?;
+        self.unless_frozen().await;
         let mut requests = request.into_inner();
         let first = requests.message().await?.and_then(|message| message.request);
         let Some(publish_request::Request::Open(request)) = first else {
