@@ -65,6 +65,10 @@ fn what(op: &Op) -> Option<(Act, String, String)> {
             (act, here(&one.namespace), put.key.strip_prefix("$schedule/")?.to_owned())
         }
         Op::DeclareQueue(one) => (Act::CreateQueue, here(&one.create.namespace), one.create.name.clone()),
+        Op::PartitionQueue(one) => {
+            let act = if one.raises { Act::UpdateQueue } else { Act::CreateQueue };
+            (act, here(&one.create.namespace), one.create.name.clone())
+        }
         Op::RemoveQueue(one) => (Act::DeleteQueue, here(&one.namespace), one.name.clone()),
         Op::DeclareExchange(one) => (Act::CreateExchange, here(&one.namespace), one.name.clone()),
         Op::RemoveExchange(one) => (Act::DeleteExchange, here(&one.namespace), one.name.clone()),
@@ -84,7 +88,6 @@ fn what(op: &Op) -> Option<(Act, String, String)> {
         | Op::PutLayout(_)
         | Op::ClosePlacement(_)
         | Op::SyncCatalogue(_)
-        | Op::PartitionQueue(_)
         | Op::Relay(_)
         | Op::TrimRelayed(_)
         | Op::GiveNodeIds(_)

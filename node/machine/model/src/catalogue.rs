@@ -9,8 +9,9 @@ use quorate_machine::command::{
 use quorate_machine::limits::{GRANTS_MAX, LAYOUT_BYTES_MAX, SYNC_RECORDS_MAX};
 use quorate_machine::reply::{Outcome, Refusal, Reply};
 
-use crate::fields::{is_name, require};
+use crate::fields::require;
 use crate::naive::{Ends, Known, Naive, Space};
+use crate::partitions::is_stored_namespace;
 
 impl Naive {
     /// The catalogue's records.
@@ -175,7 +176,7 @@ impl Naive {
 }
 
 pub(crate) fn validate(op: &Op) -> Result<(), Refusal> {
-    let name = |name: &str| require(is_name(name) && name != "default", "name");
+    let name = |name: &str| require(is_stored_namespace(name) && name != "default", "name");
     let number = |number: u64, field| require(number > 0 && number <= 1 << 62, field);
     let floor =
         |it: Floor| require([it.position, it.token, it.version].iter().all(|n| *n <= 1 << 62), "floor");

@@ -23,14 +23,14 @@ use crate::view;
 /// Nothing, or what differs.
 pub type Same = Result<(), String>;
 
-fn same<T: PartialEq + Debug>(what: &str, given: &T, expected: &T) -> Same {
+pub(crate) fn same<T: PartialEq + Debug>(what: &str, given: &T, expected: &T) -> Same {
     if given == expected {
         return Ok(());
     }
     Err(format!("{what}: {given:?}, and the model says {expected:?}"))
 }
 
-fn failed(error: impl std::fmt::Display) -> String {
+pub(crate) fn failed(error: impl std::fmt::Display) -> String {
     format!("a read failed: {error}")
 }
 
@@ -128,9 +128,12 @@ pub fn reads(store: &impl Read, naive: &Naive) -> Same {
     same("time", &read::now_ms(store).map_err(failed)?, &naive.now_ms)?;
     same("active version", &read::active_version(store).map_err(failed)?, &naive.version())?;
     exchanges(store, naive)?;
+    crate::partitions::compare::outboxes(store, naive)?;
     same("data loss epoch", &read::data_loss_epoch(store).map_err(failed)?, &naive.data_loss_epoch)?;
     for (path, queue) in &naive.queues {
-        let name = parts(path);
+        let (namespace, name) = parts(path);
+        let bound = queue.partitioning.map(|row| quorate_terms::partitions::bind(namespace, row.own));
+        let name = (bound.as_deref().unwrap_or(namespace), name);
         subs(store, naive, name, queue)?;
         log(store, name, queue)?;
         let declared = read::declared(store, name.0, name.1).map_err(failed)?;
@@ -338,8 +341,12 @@ fn queues_of(store: &impl Read, naive: &Naive, namespace: &str) -> Same {
         queue: row.settings,
         revision: row.revision,
         routes: row.routes.clone(),
-        stat: row.subs.get("default").map(|sub| view::stat(row, sub, naive)),
-        partitions: 0,
+        stat: row
+            .subs
+            .get("default")
+            .filter(|_| row.partitioning.is_none_or(|it| it.own > 0))
+            .map(|sub| view::stat(row, sub, naive)),
+        partitions: row.partitioning.map_or(0, |it| it.count),
     };
     let here = naive.queues.iter().filter(|(path, _)| parts(path).0 == namespace);
     let expected: Vec<QueueInfo> = here.map(info).collect();

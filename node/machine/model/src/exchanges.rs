@@ -144,7 +144,7 @@ impl Naive {
     }
 
     pub(crate) fn bind(&mut self, Bind { namespace, binding, remove }: &Bind) -> Outcome {
-        let queue = self.queue(namespace, &binding.target).map(drop);
+        let queue = self.whole_queue(namespace, &binding.target).map(drop);
         let before = self.topology(namespace)?.bindings.iter().find(|(one, _)| one == binding).cloned();
         let (space, is_new) = (self.space(namespace)?.id, before.is_none());
         let owners = self.with_owners(&before.map(|(_, owners)| owners).unwrap_or_default());
@@ -275,7 +275,7 @@ impl Naive {
         to: (&str, &str),
         messages: &[Message],
     ) -> Result<Vec<PositionRun>, Refusal> {
-        let queue = self.queue(to.0, to.1)?;
+        let queue = self.whole_queue(to.0, to.1)?;
         let (settings, options) = (queue.settings, &queue.declared.options);
         let fitted = |given: &Message| {
             let mut one = given.clone();
@@ -334,10 +334,14 @@ impl Naive {
             }
         }
         let tolerates = command.tolerance() == Tolerance::Rejected;
+        // Partitioned queues go first and are never deferred: the reply has to name what is in transit.
+        let is_plain = |own: &Self, queue: &str| own.queues[&path(namespace, queue)].partitioning.is_none();
+        let mut queues = Vec::from_iter(queues);
+        queues.sort_by_key(|(queue, _)| is_plain(self, queue));
         for (at, (queue, (indexes, messages))) in queues.into_iter().enumerate() {
             let (to, singly) =
                 ((namespace, queue.as_str()), indexes.iter().any(|index| shared.contains(index)));
-            if at >= self.copies_at_once() || !self.deferred.is_empty() {
+            if is_plain(self, &queue) && (at >= self.copies_at_once() || !self.deferred.is_empty()) {
                 match self.defer(to, &messages, singly) {
                     Ok(()) => done.fan_out = 1,
                     Err(_) if tolerates => done.rejected.extend(indexes),

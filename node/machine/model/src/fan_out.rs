@@ -12,6 +12,7 @@ use crate::forward::Sent;
 use crate::given_up::Unsent;
 use crate::naive::Naive;
 use crate::namespaces::{parts, path};
+use crate::partitions::Source;
 
 impl Unsent {
     /// Whether it is of a client's publish, and no dead letter.
@@ -54,7 +55,7 @@ impl Naive {
         singly: bool,
     ) -> Result<(), Refusal> {
         self.deferred.insert(path(namespace, name));
-        let queue = self.queue(namespace, name)?;
+        let queue = self.whole_queue(namespace, name)?;
         let (id, space, pressure) = (queue.id, queue.namespace, queue.pressure.clone());
         pressure.filter(|_| self.inbound(id) > 0).map_or(Ok(()), Err)?;
         let of_namespace = Unsent {
@@ -93,7 +94,8 @@ impl Naive {
     /// Tries a pending copy that is routed already.
     pub(crate) fn resume(&mut self, one: &Unsent) -> Sent {
         let (messages, name) = one.routed.clone().expect("it is routed");
-        let found = self.queue(parts(&one.to).0, &name).ok().filter(|queue| queue.namespace == one.namespace);
+        let found =
+            self.whole_queue(parts(&one.to).0, &name).ok().filter(|queue| queue.namespace == one.namespace);
         let id = found.map(|queue| queue.id);
         let waits_in = |of: &Unsent| {
             (of.class.is_none() && !of.is_published()).then(|| self.waiting_class(of, &messages[0])).flatten()
@@ -148,14 +150,9 @@ impl Naive {
         if one.is_published() && self.has_too_many_pending(id) {
             return Sent::Blocked(Blocked::Full);
         }
-        match self.deliver((namespace, name), messages) {
-            Ok(placed) => {
-                let last =
-                    self.queues.get_mut(&path(namespace, name)).and_then(|queue| queue.messages.last_mut());
-                last.expect("the copy, or its duplicate").was_forwarded |=
-                    !one.is_published() && !placed[0].duplicate;
-                Sent::Stored
-            }
+        let source = if one.is_published() { Source::Outbox } else { Source::Rule };
+        match self.with_source(source, |own| own.deliver((namespace, name), messages)) {
+            Ok(_) => Sent::Stored,
             Err(_) if !self.has_outboxes => Sent::Dropped("a queue rejected it"),
             Err(Refusal::Invalid { .. }) => Sent::Blocked(Blocked::Unsuitable),
             Err(_) => Sent::Blocked(Blocked::Full),

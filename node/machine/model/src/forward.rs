@@ -13,6 +13,7 @@ use crate::fields::{is_queue_name, require};
 use crate::given_up::{GivenUp, Unsent};
 use crate::naive::{Message, Naive, Queue, Sub, take_first};
 use crate::namespaces::{parts, path};
+use crate::partitions::{Placing, Source};
 
 /// From so many queues a message is forwarded, one after the other.
 const THROUGH_MAX: usize = 8;
@@ -107,7 +108,9 @@ fn copy(
 impl Naive {
     /// Refuses rules that name a queue which is not there.
     pub(crate) fn find_forward(&self, namespace: &str, rules: &Forward) -> Result<(), Refusal> {
-        match rules.queues().find(|to| !self.queues.contains_key(&path(namespace, to))) {
+        // Only partition 0 has all queues, so the others take its word.
+        let mut targets = rules.queues().filter(|_| self.transit.placing != Placing::Arrived);
+        match targets.find(|to| !self.queues.contains_key(&path(namespace, to))) {
             Some(missing) => Err(Refusal::UnknownQueue(missing.into())),
             None => Ok(()),
         }
@@ -217,29 +220,31 @@ impl Naive {
     }
 
     fn send_by_rule(&mut self, one: &Unsent, owners: &[u64]) -> Sent {
-        let (now_ms, (namespace, to)) = (self.now_ms, parts(&one.to));
+        let (namespace, to) = parts(&one.to);
         if !owners.iter().any(|owner| self.may_pass(*owner, namespace, &one.source, to)) {
             return Sent::Blocked(Blocked::NotPermitted);
         }
-        self.note_free_credit();
-        let Some(queue) = self.queues.get_mut(&one.to).filter(|queue| queue.namespace == one.namespace)
-        else {
+        let target = self.queues.get(&one.to).filter(|queue| queue.namespace == one.namespace);
+        let has_source = self.queues.values().any(|queue| queue.id == one.from.0);
+        let passes = has_source && self.passes(namespace, to);
+        if target.is_none() && !passes {
             return Sent::Blocked(Blocked::NoQueue);
-        };
+        }
         let copy = if self.is_first_version { &one.first_version_copy } else { &one.copy };
         let Some(mut copy) = copy.clone() else { return Sent::Dropped("it came from there") };
-        if !queue.settings.priorities {
+        if target.is_some_and(|queue| !queue.settings.priorities) {
             copy.priority = 0;
         }
         let bytes = [Bytes::from(copy.encode_to_vec())];
-        if queue.check_messages(&bytes, 0).is_err() {
-            return Sent::Blocked(Blocked::Unsuitable);
+        let stored = self.with_source(Source::Rule, |own| match passes {
+            true => own.pass(namespace, to, &bytes),
+            false => own.publish_to((namespace, to), &bytes, 0),
+        });
+        match stored {
+            Ok(_) => Sent::Stored,
+            Err(Refusal::Invalid { .. }) => Sent::Blocked(Blocked::Unsuitable),
+            Err(_) => Sent::Blocked(Blocked::Full),
         }
-        if queue.take_in(&bytes, now_ms, &mut self.told, &mut self.effects).is_err() {
-            return Sent::Blocked(Blocked::Full);
-        }
-        queue.messages.last_mut().expect("the copy").was_forwarded = !self.is_first_version;
-        Sent::Stored
     }
 
     /// Records a final result.

@@ -6,14 +6,13 @@
 //! checks that they match. The machine's tests feed both with random commands; the simulator feeds them a
 //! run's committed log.
 //!
-//! Limits that only bound the machine's work are not modelled: deadlines and rows per tick; the number of
-//! queues, producers and consumers; bytes per namespace; messages scanned and batches removed per entry;
-//! dropped forwards before version 6; and the conversion of a large or rate-limited unpark into a job.
+//! Limits that only bound the machine's work are not modelled: deadlines, rows and parcels per entry; the
+//! number of queues, producers and consumers; messages scanned and batches removed per entry; dropped
+//! forwards before version 6; and the conversion of a large or rate-limited unpark into a job. Stored bytes
+//! are not counted, so the model believes a refusal for that quota ([`hints`]).
 //!
-//! [`naive::Naive`] models one shard without partitions. It knows no namespace `name@k`, and fails the
-//! comparison on `PartitionQueue`, `Relay` and `TrimRelayed`. Placement, relays and definitions have their
-//! own model in the machine's `tests/suite/partitions/model.rs`, which in turn has no leases or timers.
-//! Likewise, log queues have theirs in `tests/suite/logs/model.rs`.
+//! [`naive::Naive`] models one shard, with its [`partitions`]. It does not know how partition 0 regains lost
+//! definitions. Log queues have their own model, in the machine's `tests/suite/logs/model.rs`.
 
 mod access;
 mod acts;
@@ -28,6 +27,7 @@ mod fields;
 mod filter;
 pub mod forward;
 pub mod given_up;
+pub mod hints;
 pub mod job;
 pub mod lifetime;
 mod limits;
@@ -37,6 +37,7 @@ mod ops;
 mod order;
 pub mod outbox;
 pub mod parked;
+pub mod partitions;
 mod producer;
 mod publish;
 mod queues;

@@ -88,8 +88,9 @@ impl Naive {
             sub.buckets.clear();
             sub.had_limits = true;
         }
+        let has_options = new != SubOptions::default();
         sub.options = new;
-        self.had_options = true;
+        self.had_options |= has_options;
         Ok(Reply::Done)
     }
 

@@ -239,6 +239,8 @@ pub struct Queue {
     pub pressure: Option<Refusal>,
     /// The headers that tell its waiting dead letters apart.
     pub class_headers: Vec<String>,
+    /// Set if it is partitioned.
+    pub partitioning: Option<crate::partitions::Partitioning>,
 }
 
 /// A consumer session.
@@ -311,6 +313,8 @@ pub struct Space {
     pub top: Ends,
     /// Of the last write of the KV.
     pub last_version: u64,
+    /// Its KV may be used beside the leases of queues with this many partitions.
+    pub key_partitions: u32,
 }
 
 /// The whole state. What has a name of its own in a namespace is found by [`crate::namespaces::path`].
@@ -394,6 +398,12 @@ pub struct Naive {
     /// What the machine says that it got done of what was due, and the model has not done yet; none: the
     /// model does all of it.
     pub told: Option<Vec<Step>>,
+    /// Those of the entry's remaining commands.
+    pub(crate) hints: VecDeque<Option<crate::hints::Hint>>,
+    /// That of the current command.
+    pub(crate) hint: Option<crate::hints::Hint>,
+    /// Messages between partitions.
+    pub transit: crate::partitions::Transit,
     /// What the machine got done that was not to be done yet.
     pub wrong: Option<String>,
     /// A subscription has had options, so the machine may have timers that only delete rows.

@@ -6,9 +6,17 @@ use quorate_machine::reply::{Outcome, Refusal, Reply};
 
 use crate::naive::{Ends, Naive, Space};
 
+/// The name under which a namespace or partition is kept. Partition 0 is the namespace itself.
+pub fn stored(namespace: &str) -> &str {
+    if namespace.is_empty() { "default" } else { quorate_terms::partitions::stored(namespace) }
+}
+
 /// What the name of a namespace and a name in it are kept as together. In `default` a name stands alone.
 pub fn path(namespace: &str, name: &str) -> String {
-    if ["", "default"].contains(&namespace) { name.into() } else { format!("{namespace}\0{name}") }
+    match stored(namespace) {
+        "default" => name.into(),
+        other => format!("{other}\0{name}"),
+    }
 }
 
 /// The namespace and the name that a [`path`] is made of.
@@ -36,7 +44,7 @@ pub(crate) fn check(what: &'static str, would_be: u64, quota: u64) -> Result<(),
 impl Naive {
     /// A namespace by its name.
     pub fn space(&self, name: &str) -> Result<Space, Refusal> {
-        let name = if name.is_empty() { "default" } else { name };
+        let name = stored(name);
         match self.spaces.get(name) {
             Some(space) => Ok(*space),
             None if name == "default" => Ok(Space { id: 1, revision: 1, ..Space::default() }),
@@ -46,12 +54,12 @@ impl Naive {
 
     /// Changes a namespace that is there.
     pub(crate) fn set_space(&mut self, name: &str, space: Space) {
-        self.spaces.insert(if name.is_empty() { "default" } else { name }.into(), space);
+        self.spaces.insert(stored(name).into(), space);
     }
 
     /// What there is in a namespace.
     pub fn held_in(&self, name: &str, id: u32) -> Held {
-        let name = if name.is_empty() { "default" } else { name };
+        let name = stored(name);
         let queues = || self.queues.iter().filter(|(path, _)| parts(path).0 == name).map(|(_, queue)| queue);
         let consumers = self.consumers.values().chain(self.ending.values());
         Held {
@@ -83,7 +91,7 @@ impl Naive {
         let (floor, last_version) = self.former_spaces.remove(name).unwrap_or_default();
         self.last_space = self.last_space.max(1) + 1;
         let (id, top) = (self.last_space, floor);
-        self.set_space(name, Space { id, revision: 1, quotas, floor, top, last_version });
+        self.set_space(name, Space { id, revision: 1, quotas, floor, top, last_version, key_partitions: 0 });
     }
 
     pub(crate) fn delete_space(&mut self, name: &str, space: Space) -> Result<(), Refusal> {
@@ -94,6 +102,9 @@ impl Naive {
         }
         if *self.topology(name)? != Default::default() {
             return Err(Refusal::InUse { name: name.into(), what: "exchanges" });
+        }
+        if self.has_parcels(name) {
+            return Err(Refusal::InUse { name: name.into(), what: "messages in transit" });
         }
         let ends = Ends {
             position: space.floor.position.max(space.top.position),

@@ -6,6 +6,7 @@ use quorate_machine::work::Step;
 
 use crate::naive::{Naive, Queue, Sub, invalid};
 use crate::namespaces::path;
+use crate::partitions::Placing;
 use crate::validate::validate;
 
 impl Naive {
@@ -21,6 +22,7 @@ impl Naive {
     /// Begins an entry of a format version.
     pub fn begin(&mut self, version: u32, time_ms: u64) {
         self.effects.clear();
+        self.transit.movements.clear();
         self.now_ms = self.now_ms.max(time_ms);
         self.is_first_version = version == 1;
         self.is_before_exchanges = version < 5;
@@ -30,6 +32,7 @@ impl Naive {
 
     /// Ends an entry, after its last command.
     pub fn end(&mut self) {
+        self.transit.placing = Placing::Local;
         self.forward_all();
         let before = self.effects.len();
         self.assign_all();
@@ -50,7 +53,17 @@ impl Naive {
     /// Carries out one command. After the last one of an entry comes [`Naive::end`].
     pub fn carry_out(&mut self, op: &Op) -> Outcome {
         validate(op)?;
-        let answer = match op {
+        self.check_bytes(op)?;
+        self.transit.placing = Placing::of(op);
+        self.transit.span = None;
+        let answer = self.redefine(op).unwrap_or_else(|| self.dispatch(op));
+        self.note_given_up();
+        self.queues.values_mut().for_each(Queue::tidy);
+        answer
+    }
+
+    pub(crate) fn dispatch(&mut self, op: &Op) -> Outcome {
+        match op {
             Op::CreateQueue(command) => self.create(command),
             Op::UpdateQueue(command) => self.update(command),
             Op::DeleteQueue(command) => self.delete(command),
@@ -93,25 +106,27 @@ impl Naive {
                 Ok(Reply::Done)
             }
             Op::GiveNodeIds(command) => self.give_node_ids(command.above, command.count),
-            Op::PartitionQueue(_)
-            | Op::Relay(_)
-            | Op::TrimRelayed(_)
-            | Op::CreateLog(_)
-            | Op::UpdateLog(_)
-            | Op::Append(_)
-            | Op::Mark(_)
-            | Op::TrimLog(_) => {
+            Op::PartitionQueue(command) => self.partition_queue(command),
+            Op::Relay(command) => self.relay(command),
+            Op::TrimRelayed(command) => self.trim_relayed(command),
+            Op::CreateLog(_) | Op::UpdateLog(_) | Op::Append(_) | Op::Mark(_) | Op::TrimLog(_) => {
                 self.wrong.get_or_insert_with(|| format!("{} is left to another model", op.name()));
-                Err(invalid("partitions"))
+                Err(invalid("log"))
             }
             Op::RaiseVersion(command) => {
                 self.raised_to = self.raised_to.max(command.to);
                 Ok(Reply::VersionActive(self.version()))
             }
-        };
-        self.note_given_up();
-        self.queues.values_mut().for_each(Queue::tidy);
-        answer
+        }
+    }
+
+    /// Undoes all of `work` if it is refused.
+    pub(crate) fn atomically<T>(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        let before = self.clone();
+        work(self).inspect_err(|_| *self = before)
     }
 
     /// The version that is active.
@@ -119,8 +134,17 @@ impl Naive {
         self.raised_to.max(1)
     }
 
-    /// A queue by name.
+    /// A queue by name. A partitioned one needs a request that names the partition.
     pub(crate) fn queue(&mut self, namespace: &str, name: &str) -> Result<&mut Queue, Refusal> {
+        let queue = self.whole_queue(namespace, name)?;
+        match queue.partitioning.filter(|_| !namespace.contains('@')) {
+            Some(row) => Err(Refusal::PartitionRequired { queue: name.into(), partitions: row.count }),
+            None => Ok(queue),
+        }
+    }
+
+    /// A queue by name, for a request that any partition can serve.
+    pub(crate) fn whole_queue(&mut self, namespace: &str, name: &str) -> Result<&mut Queue, Refusal> {
         self.space(namespace)?;
         self.queues.get_mut(&path(namespace, name)).ok_or_else(|| Refusal::UnknownQueue(name.into()))
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_machine::reply::Transacted;
+use quorate_machine::reply::{Span, Transacted};
 
 /// A producer session.
 #[derive(Clone, Debug, Default)]
@@ -28,6 +28,8 @@ pub struct Producer {
     pub look_at_ms: u64,
     /// Sequence number to queue and position, of everything it ever published.
     pub receipts: BTreeMap<u64, (u64, u64)>,
+    /// For each sequence number whose message was relayed: what its command sent.
+    pub relayed: BTreeMap<u64, Span>,
     /// Receipts of transactions up to here are with the producer.
     pub transactions_acked: u64,
     /// By their numbers, all that it ever carried out.

@@ -7,13 +7,12 @@ use prost::Message as _;
 use quorate_machine::command::{OnFull, OpenProducer, Publish};
 use quorate_machine::effect::Effect;
 use quorate_machine::message::{self, PRIORITISED};
-use quorate_machine::reply::{Outcome, PositionRun, ProducerOpened, Refusal, Reply};
+use quorate_machine::reply::{Outcome, PositionRun, ProducerOpened, Refusal, Reply, Span};
 use quorate_machine::tables::EventKind;
 use quorate_machine::work::{Kind, Step};
 
 use crate::fields;
 use crate::naive::{At, Message, Naive, Producer, Queue, Row, Sub, Together, invalid, take_first};
-use crate::namespaces::path;
 
 impl Naive {
     pub(crate) fn open(&mut self, command: &OpenProducer) -> Outcome {
@@ -64,18 +63,16 @@ impl Naive {
 
     pub(crate) fn publish(&mut self, command: &Publish) -> Outcome {
         fields::messages(&command.lengths, &command.messages)?;
-        self.space(&command.namespace)?;
-        self.note_free_credit();
-        let Some(queue) = self.queues.get_mut(&path(&command.namespace, &command.queue)) else {
-            return Err(Refusal::UnknownQueue(command.queue.clone()));
-        };
-        queue.check_messages(&cut(&command.lengths, &command.messages), command.attributes)?;
-        let mut without_session = Producer::default();
-        let sessionless = command.producer == 0;
-        let first_seq = if sessionless { 1 } else { command.first_seq };
-        let row = match self.producers.get_mut(&command.producer) {
-            _ if sessionless => &mut without_session,
-            Some(row) if row.namespace != queue.namespace => return Err(Refusal::UnknownProducer),
+        let messages = cut(&command.lengths, &command.messages);
+        let queue = self.whole_queue(&command.namespace, &command.queue)?;
+        queue.check_messages(&messages, command.attributes)?;
+        let queue_id = queue.id;
+        let namespace = queue.namespace;
+        let without_session = Producer::default();
+        let first_seq = if command.producer == 0 { 1 } else { command.first_seq };
+        let row = match self.producers.get(&command.producer) {
+            _ if command.producer == 0 => &without_session,
+            Some(row) if row.namespace != namespace => return Err(Refusal::UnknownProducer),
             Some(row) if row.epoch != command.epoch => {
                 return Err(Refusal::ProducerFenced { given: command.epoch, current: row.epoch });
             }
@@ -93,18 +90,20 @@ impl Naive {
             return Err(Refusal::SequenceGap { given: first_seq, last: row.last_seq });
         }
         let seqs: Vec<u64> = (first_seq..).take(command.lengths.len()).collect();
-        let elsewhere = |seq: &u64| row.receipts.get(seq).is_some_and(|(id, _)| *id != queue.id);
+        let elsewhere = |seq: &u64| row.receipts.get(seq).is_some_and(|(id, _)| *id != queue_id);
         if seqs.iter().any(elsewhere) {
             return Err(invalid("queue"));
         }
 
-        let messages = cut(&command.lengths, &command.messages);
         let new: Vec<Bytes> = (0..seqs.len())
             .filter(|at| !row.receipts.contains_key(&seqs[*at]))
             .map(|at| messages[at].clone())
             .collect();
-        let mut placed = queue.take_in(&new, self.now_ms, &mut self.told, &mut self.effects)?.into_iter();
+        let mut placed = self.place(&command.namespace, &command.queue, &new)?.into_iter();
+        let mut without_session = Producer::default();
+        let row = self.producers.get_mut(&command.producer).unwrap_or(&mut without_session);
         let mut positions = Vec::new();
+        let mut transit = None;
         for seq in seqs {
             let known = row.receipts.get(&seq).map(|(_, at)| PositionRun {
                 first_position: *at,
@@ -112,13 +111,20 @@ impl Naive {
                 duplicate: true,
             });
             let run = known.unwrap_or_else(|| placed.next().expect("as many as are new"));
-            row.receipts.insert(seq, (queue.id, run.first_position));
+            if let Some(sent) = self.transit.span.filter(|_| run.first_position == 0) {
+                row.relayed.entry(seq).or_insert(sent);
+            }
+            transit = Span::join(transit, row.relayed.get(&seq).copied());
+            row.receipts.insert(seq, (queue_id, run.first_position));
             row.last_seq = row.last_seq.max(seq);
             positions.push(run);
         }
         row.acked_seq = acked;
         row.used_at_ms = self.now_ms;
-        Ok(Reply::Published { positions })
+        Ok(match transit {
+            Some(transit) => Reply::Relaying { positions, transit },
+            None => Reply::Published { positions },
+        })
     }
 }
 
@@ -128,6 +134,7 @@ impl Queue {
     pub(crate) fn take_in(
         &mut self,
         messages: &[Bytes],
+        is_relayed: bool,
         now_ms: u64,
         told: &mut Option<Vec<Step>>,
         effects: &mut Vec<Effect>,
@@ -136,10 +143,18 @@ impl Queue {
         let is_new = |at: &usize| known[*at].is_none();
         let fresh: Vec<u64> =
             (0..messages.len()).filter(is_new).map(|at| messages[at].len() as u64).collect();
-        self.check_room(&fresh)?;
+        // A relayed message that alone exceeds the limit on bytes would otherwise wait forever.
+        let is_oversized = |lengths: &[u64]| {
+            is_relayed && matches!(lengths, [only] if (1..*only).contains(&self.settings.max_bytes))
+        };
+        let is_empty = || self.subs.values().all(|sub| Self::size(&self.messages, sub).0 == 0);
+        let drops_nothing = messages.len() == 1 && is_oversized(&fresh);
         let body =
             |at: usize| message::Message::decode(messages[at].clone()).unwrap_or_default().body.len() as u64;
-        self.check_ready_limit(&(0..messages.len()).filter(is_new).map(body).collect::<Vec<_>>())?;
+        if !(is_oversized(&fresh) && (is_empty() || self.settings.on_full() == OnFull::DropOldest)) {
+            self.check_room(&fresh)?;
+            self.check_ready_limit(&(0..messages.len()).filter(is_new).map(body).collect::<Vec<_>>())?;
+        }
         let mut positions = Vec::new();
         for (message, known) in messages.iter().zip(known) {
             let first_position = known.unwrap_or_else(|| self.append(message.clone(), now_ms));
@@ -150,9 +165,11 @@ impl Queue {
         let is_joined = !fresh.is_empty() && take_first(told, is_this).is_some();
         self.batch(&positions, now_ms, is_joined);
         self.leave_unseen(told);
-        if !fresh.is_empty() {
+        if !fresh.is_empty() && !drops_nothing {
             self.trim_after_publish(told);
             self.make_room(told, effects);
+        }
+        if !fresh.is_empty() {
             // Nothing gets too old but in a tick.
             self.retain(0, effects);
         }

@@ -47,6 +47,7 @@ impl Naive {
         let begin = self.former.remove(&path).map_or(space.floor, |(_, ends)| ends);
         let mut row = Queue {
             pressure: None,
+            partitioning: None,
             class_headers: Vec::new(),
             namespace: space.id,
             id: self.last_queue,

@@ -43,11 +43,13 @@ impl Naive {
         let held = self.held_in(&command.namespace, space.id).consumers;
         let queue = self.queue(&command.namespace, &command.queue)?;
         let queue_id = queue.id;
+        let is_partitioned = queue.partitioning.is_some();
         let sub = queue.sub(&command.subscription)?;
         let (sub_id, settings, credit) = (sub.id, sub.settings, sub.credit(command.credit));
         let is_it = |row: &Consumer| row.namespace == space.id && row.session == command.session;
         let known = self.consumers.iter().find(|(_, row)| is_it(row)).map(|(id, _)| *id);
         self.check_role((queue_id, sub_id), known, command)?;
+        fields::require(command.role() != Role::Exclusive || !is_partitioned, "role")?;
         if known.is_some_and(|id| (self.consumers[&id].queue, self.consumers[&id].sub) != (queue_id, sub_id))
         {
             return Err(invalid("session"));

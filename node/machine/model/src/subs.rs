@@ -291,11 +291,17 @@ impl Naive {
 
     pub(crate) fn delete_sub(&mut self, command: &DeleteSub) -> Outcome {
         let queue = self.queue(&command.namespace, &command.queue)?;
-        let (queue_id, sub) = (queue.id, queue.sub(&command.name)?.id);
+        queue.sub(&command.name)?;
         if queue.subs.len() == 1 {
             return Err(Refusal::LastSubscription);
         }
-        let last_token = queue.sub(&command.name)?.last_token;
+        self.remove_sub(&command.namespace, &command.queue, &command.name)
+    }
+
+    pub(crate) fn remove_sub(&mut self, namespace: &str, queue: &str, name: &str) -> Outcome {
+        let queue = self.queue(namespace, queue)?;
+        let queue_id = queue.id;
+        let Sub { id: sub, last_token, .. } = *queue.sub(name)?;
         queue.last_token = queue.last_token.max(last_token);
         queue.subs.retain(|_, row| row.id != sub);
         queue.is_unswept = true;

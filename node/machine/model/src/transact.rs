@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
-    Condition, IDEMPOTENCY_PREFIX, LeaseRange, Outcome as To, Permission, Put, Require, Reschedule, Resource,
-    SettleLease, SettleRange, Transact,
+    Condition, IDEMPOTENCY_PREFIX, LeaseRange, Outcome as To, Permission, PublishTo, Put, Require,
+    Reschedule, Resource, SettleLease, SettleRange, Transact,
 };
 use quorate_machine::effect::{Effect, key_hash};
 use quorate_machine::message::{Message, attributes};
@@ -14,7 +14,8 @@ use quorate_machine::reply::{Found, Outcome, Part, Placed, PositionRun, Refusal,
 use crate::fields;
 use crate::filter::is_route;
 use crate::naive::{At, Kept, Naive, Queue, Sub, invalid};
-use crate::namespaces::{check, parts, path};
+use crate::namespaces::{check, parts, path, stored};
+use crate::partitions::partition;
 use crate::publish::cut;
 
 impl Naive {
@@ -37,23 +38,16 @@ impl Naive {
             }
         }
         fields::transaction(command)?;
-        let before = self.clone();
-        let done = self.carry_out_all(command);
+        self.check_local_keys(command)?;
+        let done = self.atomically(|own| own.carry_out_all(command));
         self.deferred.clear();
-        match done {
-            Ok(done) => {
-                if has_session && let Some(row) = self.producers.get_mut(&command.producer) {
-                    row.transactions.insert(command.seq, done.clone());
-                    row.transactions_acked = acked;
-                    row.used_at_ms = self.now_ms;
-                }
-                Ok(Reply::Transacted(done))
-            }
-            Err(refusal) => {
-                *self = before;
-                Err(refusal)
-            }
+        let done = Transacted { transit: self.transit.span, ..done? };
+        if has_session && let Some(row) = self.producers.get_mut(&command.producer) {
+            row.transactions.insert(command.seq, done.clone());
+            row.transactions_acked = acked;
+            row.used_at_ms = self.now_ms;
         }
+        Ok(Reply::Transacted(done))
     }
 
     fn carry_out_all(&mut self, command: &Transact) -> Result<Transacted, Refusal> {
@@ -98,26 +92,36 @@ impl Naive {
             }
         }
         let mut done = Transacted::default();
-        for (nth, publish) in (0..).zip(&command.publish) {
-            fields::messages(&publish.lengths, &publish.messages)?;
-            let messages = cut(&publish.lengths, &publish.messages);
-            if publish.queue == "$exchanges" {
-                self.publish_to_exchanges(command, nth, &messages, &mut done)?;
-                continue;
-            }
-            if publish.queue.is_empty() {
-                done.published.extend(self.route(&command.namespace, nth, &messages)?);
-                continue;
-            }
-            self.unless_deferred(&command.namespace, &publish.queue)?;
-            let positions =
-                self.publish_to((&command.namespace, &publish.queue), &messages, publish.attributes)?;
-            done.published.push(Placed { queue: publish.queue.clone(), positions, nth });
+        for nth in 0..command.publish.len() as u32 {
+            self.publish_part(command, nth, &mut done)?;
         }
         for put in &command.put {
             done.versions.push(self.put(&command.namespace, put)?);
         }
         Ok(done)
+    }
+
+    fn publish_part(&mut self, command: &Transact, nth: u32, done: &mut Transacted) -> Result<(), Refusal> {
+        let namespace = &command.namespace;
+        let PublishTo { queue, lengths, messages, attributes } = &command.publish[nth as usize];
+        fields::messages(lengths, messages)?;
+        let messages = cut(lengths, messages);
+        let placed = |positions| vec![Placed { queue: queue.clone(), positions, nth }];
+        let published = match queue.as_str() {
+            "$exchanges" if partition(namespace) > 0 => {
+                return self.pass_to_exchanges(command, nth, &messages, done);
+            }
+            "$exchanges" => return self.publish_to_exchanges(command, nth, &messages, done),
+            "" if !command.routes.is_empty() => self.route_as_reported(command, nth, &messages)?,
+            _ if self.passes(namespace, queue) => placed(self.pass(namespace, queue, &messages)?),
+            "" => self.route(namespace, nth, &messages)?,
+            _ => {
+                self.unless_deferred(namespace, queue)?;
+                placed(self.publish_to((namespace, queue), &messages, *attributes)?)
+            }
+        };
+        done.published.extend(published);
+        Ok(())
     }
 
     /// What is the case instead of a requirement.
@@ -183,16 +187,8 @@ impl Naive {
         messages: &[Bytes],
         attributes: u32,
     ) -> Result<Vec<PositionRun>, Refusal> {
-        self.note_free_credit();
-        let (now_ms, mut effects, mut told) = (self.now_ms, Vec::new(), self.told.take());
-        let queue = self.queue(namespace, name);
-        let positions = queue.and_then(|queue| {
-            queue.check_messages(messages, attributes)?;
-            queue.take_in(messages, now_ms, &mut told, &mut effects)
-        });
-        self.told = told;
-        self.effects.extend(effects);
-        positions
+        self.whole_queue(namespace, name)?.check_messages(messages, attributes)?;
+        self.place(namespace, name, messages)
     }
 
     /// Each message gets into every queue that has a route for its subject.
@@ -252,7 +248,7 @@ impl Naive {
 
     /// How many keys a namespace has in its KV, and how many idempotency keys.
     pub fn keys_in(&self, namespace: &str) -> (u64, u64) {
-        let namespace = if namespace.is_empty() { "default" } else { namespace };
+        let namespace = stored(namespace);
         let here = self.kv.iter().filter(|(path, _)| parts(path).0 == namespace);
         here.fold((0, 0), |sum, (_, kept)| {
             (sum.0 + u64::from(!kept.is_record), sum.1 + u64::from(kept.is_record))

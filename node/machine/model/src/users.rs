@@ -19,6 +19,7 @@ impl Naive {
     /// Carries out a command if whoever asked for it is still who it was.
     pub fn carry_out_for(&mut self, command: &Command) -> Option<Outcome> {
         let op = command.op.as_ref()?;
+        self.hint = self.hints.pop_front().flatten();
         let is_same = command.caller.is_none_or(|caller| match caller.user {
             0 => caller.revision == u64::from(self.had_users),
             id => self.users.values().any(|user| user.id == id && user.revision == caller.revision),
@@ -90,7 +91,7 @@ impl Naive {
 }
 
 fn permits(grants: &[Grant], namespace: &str, any_of: &[Permission], on: (Resource, &str)) -> bool {
-    let namespace = if namespace.is_empty() { "default" } else { namespace };
+    let namespace = crate::partitions::plain(namespace);
     let matches = |grant: &Grant| match (on, grant.pattern.strip_suffix(ALL)) {
         ((resource, _), _) if resource != grant.resource() => false,
         ((Resource::Subject, subject), _) => is_route(&grant.pattern, subject),

@@ -10,10 +10,12 @@ use quorate_machine::limits::{
 use quorate_machine::reply::Refusal;
 
 use crate::fields::{self, require};
-use crate::forward;
 use crate::naive::invalid;
+use crate::{forward, partitions};
 
 pub(crate) fn validate(op: &Op) -> Result<(), Refusal> {
+    let is_bound = |namespace| quorate_terms::partitions::split(namespace).1.is_some();
+    require(op.defines().is_none_or(|(namespace, _)| !is_bound(namespace)), "partition")?;
     match op {
         Op::CreateQueue(one) => {
             names(&one.namespace, &[("name", &one.name)])?;
@@ -69,7 +71,7 @@ pub(crate) fn validate(op: &Op) -> Result<(), Refusal> {
         Op::PutUser(one) => crate::users::validate(one),
         Op::RecordAudit(one) => require(one.subject.len() <= NODE_NAME_BYTES_MAX, "subject"),
         Op::PutNamespace(one) => {
-            require(fields::is_name(&one.name), "name")?;
+            require(partitions::is_stored_namespace(&one.name), "name")?;
             require(one.name != "default" || one.quotas.is_some(), "name")
         }
         _ => of_sessions(op),
@@ -88,6 +90,7 @@ fn of_sessions(op: &Op) -> Result<(), Refusal> {
             require(one.first_seq > 0 || one.producer == 0 && one.epoch == 0, "first_seq")
         }
         Op::Transact(one) => transact(one),
+        Op::PartitionQueue(_) | Op::Relay(_) | Op::TrimRelayed(_) => partitions::validate(op),
         Op::Attach(one) => {
             of_sub(&one.namespace, &one.queue, ("subscription", &one.subscription))?;
             require((0..3).contains(&one.role), "role")?;
@@ -118,7 +121,7 @@ fn of_sessions(op: &Op) -> Result<(), Refusal> {
 }
 
 fn names(namespace: &str, given: &[(&'static str, &str)]) -> Result<(), Refusal> {
-    require(namespace.is_empty() || fields::is_name(namespace), "namespace")?;
+    require(partitions::is_namespace(namespace), "namespace")?;
     given.iter().try_for_each(|(field, name)| require(fields::is_queue_name(name), field))
 }
 

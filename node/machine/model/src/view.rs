@@ -27,6 +27,10 @@ pub fn reply(outcome: &Outcome) -> String {
     match outcome {
         Err(given) => refusal(given),
         Ok(Reply::Published { positions }) => format!("at {:?}", places(positions)),
+        Ok(Reply::Relaying { positions, transit }) => format!("at {:?}, {transit:?}", places(positions)),
+        Ok(Reply::Relayed { next, blocked, onward }) => {
+            format!("relayed up to {next}, blocked {:?}, onward {onward:?}", blocked.as_deref().map(refusal))
+        }
         Ok(Reply::Transacted(done)) => {
             let published: Vec<_> = done
                 .published
@@ -34,11 +38,12 @@ pub fn reply(outcome: &Outcome) -> String {
                 .map(|placed| (placed.nth, &placed.queue, places(&placed.positions)))
                 .collect();
             format!(
-                "at {published:?}, versions {:?}, duplicate {}, skipped {:?}, deferred {}",
+                "at {published:?}, versions {:?}, duplicate {}, skipped {:?}, deferred {}, {:?}",
                 done.versions,
                 done.duplicate,
                 [&done.unroutable, &done.rejected],
                 done.fan_out != 0,
+                done.transit,
             )
         }
         Ok(Reply::Attached(attached)) => {
@@ -74,8 +79,9 @@ pub fn reply(outcome: &Outcome) -> String {
 /// Position by position, and whether it is a duplicate.
 fn places(runs: &[PositionRun]) -> Vec<(u64, bool)> {
     let each = |run: &PositionRun| {
-        let duplicate = run.duplicate;
-        (run.first_position..).take(run.count as usize).map(move |position| (position, duplicate))
+        let PositionRun { first_position: first, count, duplicate } = *run;
+        // Relayed messages all have the position 0.
+        (0..u64::from(count)).map(move |nth| (if first == 0 { 0 } else { first + nth }, duplicate))
     };
     runs.iter().flat_map(each).collect()
 }

@@ -1,0 +1,76 @@
+//! What the model takes from the machine's answers, because it counts neither rows nor stored bytes.
+
+use quorate_machine::Applied;
+use quorate_machine::command::{Batch, Op};
+use quorate_machine::reply::{Outcome, Refusal, Reply};
+use quorate_machine::work::Step;
+
+use crate::naive::Naive;
+
+/// Why the machine did less of a command than it could have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Hint {
+    /// The namespace's quota on bytes refused it.
+    OverQuota,
+    /// That quota refused the relayed message with this number.
+    OverQuotaAt(u64),
+    /// The entry had no budget for relayed messages from this number on, if there were any.
+    RelayedUpTo(u64),
+}
+
+/// What the machine reports about an entry, for [`Naive::follow_with`].
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Hints {
+    steps: Vec<Step>,
+    /// By command. Empty if none has one.
+    commands: Vec<Option<Hint>>,
+}
+
+impl Hints {
+    /// Those of an entry that the machine has applied.
+    pub fn of(applied: &Applied) -> Self {
+        let is_quota = |refusal: &Refusal| matches!(refusal, Refusal::QuotaReached { what: "bytes", .. });
+        let hint = |reply: &Outcome| match reply {
+            Err(refusal) if is_quota(refusal) => Some(Hint::OverQuota),
+            Ok(Reply::Relayed { next, blocked: Some(why), .. }) if is_quota(why) => {
+                Some(Hint::OverQuotaAt(*next))
+            }
+            Ok(Reply::Relayed { next, blocked: None, .. }) => Some(Hint::RelayedUpTo(*next)),
+            _ => None,
+        };
+        let mut commands = Vec::from_iter(applied.replies.iter().map(hint));
+        if commands.iter().all(Option::is_none) {
+            commands = Vec::new();
+        }
+        Self { steps: applied.steps.clone(), commands }
+    }
+}
+
+impl Naive {
+    /// [`Naive::follow`], for an entry that may have relays or reach a quota on bytes.
+    pub fn follow_with(&mut self, entry: &Batch, hints: &Hints) -> Vec<Outcome> {
+        self.hints = hints.commands.iter().copied().collect();
+        self.follow(entry, &hints.steps)
+    }
+
+    /// Believes that a command has reached the quota on bytes, if it stores any and there is such a quota.
+    pub(crate) fn check_bytes(&self, op: &Op) -> Result<(), Refusal> {
+        match op {
+            _ if self.hint != Some(Hint::OverQuota) => Ok(()),
+            Op::Publish(command) => self.refuse_for_bytes(&command.namespace),
+            Op::Transact(command)
+                if !command.publish.is_empty() || command.put.iter().any(|it| !it.delete) =>
+            {
+                self.refuse_for_bytes(&command.namespace)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn refuse_for_bytes(&self, namespace: &str) -> Result<(), Refusal> {
+        match self.space(namespace)?.quotas.bytes {
+            0 => Ok(()),
+            limit => Err(Refusal::QuotaReached { what: "bytes", limit }),
+        }
+    }
+}

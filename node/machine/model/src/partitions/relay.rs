@@ -1,0 +1,156 @@
+//! Takes what another partition relays: each message once and in order, up to the first that does not fit.
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_machine::command::{Cargo, Definition, Parcel, Publish, PublishTo, Relay, Transact};
+use quorate_machine::message::Message;
+use quorate_machine::reply::{Outcome, Refusal, Reply, Span};
+
+use super::{Movement, Placing, Source};
+use crate::hints::Hint;
+use crate::naive::{Naive, invalid};
+use crate::publish::cut;
+
+/// How far a partition has taken an outbox.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Marker {
+    next: u64,
+    /// What it passed on when it last took something.
+    onward: Option<Span>,
+}
+
+impl Naive {
+    pub(crate) fn relay(&mut self, command: &Relay) -> Outcome {
+        let space = self.space(&command.namespace)?.id;
+        let queue = match command.queue.as_str() {
+            "" => 0,
+            name => match self.queue(&command.namespace, name) {
+                Ok(queue) => queue.id,
+                Err(missing) => return self.discard_routed(command, missing),
+            },
+        };
+        if command.cargo() == Cargo::Placed {
+            self.check_definition(command)?;
+        }
+        let key = (space, queue, command.source, command.cargo());
+        let before = self.transit.markers.get(&key).copied().unwrap_or_default();
+        self.transit.placing =
+            if command.cargo() == Cargo::Unplaced { Placing::Passing } else { Placing::Arrived };
+        let mut next = before.next;
+        let blocked = self.take_all(command, &mut next).err().map(Box::new);
+        let is_repeat = command.parcels.first().is_some_and(|first| first.number < before.next);
+        let sent = self.transit.span.filter(|_| command.cargo() != Cargo::Definitions);
+        let onward = Span::join(before.onward.filter(|_| is_repeat), sent);
+        if next > before.next {
+            self.transit.markers.insert(key, Marker { next, onward });
+        }
+        Ok(Reply::Relayed { next, blocked, onward })
+    }
+
+    /// An exchange's copies end with their queue. Other messages wait for it.
+    fn discard_routed(&mut self, command: &Relay, missing: Refusal) -> Outcome {
+        let routed = Vec::from_iter(command.parcels.iter().take_while(|parcel| parcel.is_routed));
+        let Some(last) = routed.last() else { return Err(missing) };
+        for parcel in &routed {
+            self.note_taken(command, parcel.number, &cut(&parcel.lengths, &parcel.messages), true);
+        }
+        let blocked = (routed.len() < command.parcels.len()).then(|| Box::new(missing));
+        Ok(Reply::Relayed { next: last.end(), blocked, onward: None })
+    }
+
+    /// Placed messages wait until both partitions have the same queue, and the target all its changes.
+    fn check_definition(&mut self, command: &Relay) -> Result<(), Refusal> {
+        let row = self.queue(&command.namespace, &command.queue)?.partitioning;
+        if command.parcels.iter().any(|parcel| Some(parcel.origin) != row.map(|row| row.origin)) {
+            return Err(Refusal::UnknownQueue(command.queue.clone()));
+        }
+        let is_ahead = |parcel: &Parcel| row.is_some_and(|row| row.own > 0 && parcel.defined > row.defined);
+        if command.parcels.iter().any(is_ahead) { Err(invalid("queue")) } else { Ok(()) }
+    }
+
+    /// Takes each parcel whole, or else message by message.
+    fn take_all(&mut self, command: &Relay, next: &mut u64) -> Result<(), Refusal> {
+        for parcel in &command.parcels {
+            let mut rest = cut(&parcel.lengths, &parcel.messages);
+            rest.drain(..rest.len().min(next.saturating_sub(parcel.number) as usize));
+            let mut step = rest.len();
+            while !rest.is_empty() {
+                let number = parcel.end() - rest.len() as u64;
+                match self.take_some(command, parcel, number, &rest[..step]) {
+                    Err(_) if step > 1 => step = 1,
+                    Err(refusal) => return Err(refusal),
+                    Ok(()) => {
+                        rest.drain(..step);
+                        *next = number + step as u64;
+                        if self.hint == Some(Hint::RelayedUpTo(*next)) {
+                            return Ok(());
+                        }
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn take_some(
+        &mut self,
+        command: &Relay,
+        parcel: &Parcel,
+        number: u64,
+        messages: &[Bytes],
+    ) -> Result<(), Refusal> {
+        if let Some(Hint::OverQuotaAt(next)) = self.hint
+            && number + messages.len() as u64 > next
+        {
+            self.refuse_for_bytes(&command.namespace)?;
+        }
+        let source = if parcel.is_forwarded { Source::Rule } else { Source::Outbox };
+        let is_stored = self.with_source(source, |own| own.store_relayed(command, parcel, messages))?;
+        self.note_taken(command, number, messages, !is_stored);
+        Ok(())
+    }
+
+    /// Returns false if the messages are discarded.
+    fn store_relayed(
+        &mut self,
+        command: &Relay,
+        parcel: &Parcel,
+        messages: &[Bytes],
+    ) -> Result<bool, Refusal> {
+        let Relay { namespace, queue: name, .. } = command;
+        if command.cargo() == Cargo::Definitions {
+            let definition = Definition::decode(messages[0].clone()).map_err(|_| invalid("parcels"))?;
+            self.atomically(|own| own.take_definition(namespace, parcel.number, definition))?;
+            return Ok(true);
+        }
+        if name.is_empty() {
+            let (lengths, messages) = Publish::pack(messages);
+            let publish =
+                vec![PublishTo { lengths, messages, attributes: parcel.attributes, ..PublishTo::default() }];
+            let routing = Transact { namespace: namespace.clone(), publish, ..Transact::default() };
+            return self.with_source(Source::Client, |own| own.transact(&routing)).map(|_| true);
+        }
+        let queue = self.queue(namespace, name)?;
+        queue.pressure.clone().filter(|_| !parcel.is_forwarded).map_or(Ok(()), Err)?;
+        if parcel.is_routed && parcel.origin != queue.id {
+            return Ok(false);
+        }
+        if parcel.is_routed {
+            let decoded =
+                Vec::from_iter(messages.iter().map(|it| Message::decode(it.clone()).unwrap_or_default()));
+            return self.deliver((namespace, name), &decoded).map(|_| true);
+        }
+        // A queue without priorities still takes them: their publisher can no longer be refused.
+        self.publish_to((namespace, name), messages, 0).map(|_| true)
+    }
+
+    fn note_taken(&mut self, command: &Relay, first: u64, messages: &[Bytes], is_discarded: bool) {
+        self.transit.movements.extend((first..).zip(messages).map(|(number, message)| Movement::Taken {
+            target: command.namespace.clone(),
+            source: command.source,
+            number,
+            message: message.clone(),
+            is_discarded,
+        }));
+    }
+}

@@ -1,0 +1,253 @@
+//! Decides the partition of each message, and sends those that belong elsewhere.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_machine::command::{Cargo, Condition, IDEMPOTENCY_PREFIX, Op, Tolerance, Transact};
+use quorate_machine::message::Message;
+use quorate_machine::reply::{Placed, PositionRun, Refusal, Transacted};
+use quorate_terms::partitions::{REPLY_PREFIX, of_key};
+
+use super::{Parcel, Partitioning, Way, partition, plain};
+use crate::naive::{Naive, invalid};
+use crate::namespaces::path;
+
+/// The receipt of a message that has its position in another partition.
+const RELAYED: PositionRun = PositionRun { first_position: 0, count: 1, duplicate: false };
+
+/// Where the messages of a command go.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Placing {
+    /// Those without a partition, key or id stay.
+    #[default]
+    Local,
+    /// Those rotate instead.
+    Rotating,
+    /// The same, after another partition has accepted them.
+    Passing,
+    /// All stay.
+    Arrived,
+}
+
+impl Placing {
+    pub(crate) fn of(op: &Op) -> Self {
+        match op {
+            Op::Publish(one) if !one.namespace.contains('@') => Self::Rotating,
+            Op::Transact(one) if !one.namespace.contains('@') => Self::Rotating,
+            _ => Self::Local,
+        }
+    }
+}
+
+/// Where messages come from.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// A client, which can still be refused.
+    #[default]
+    Client,
+    /// An outbox that holds a client's messages.
+    Outbox,
+    /// A forward rule or a dead-letter exchange.
+    Rule,
+}
+
+fn decode(bytes: &Bytes) -> Message {
+    Message::decode(bytes.clone()).unwrap_or_default()
+}
+
+impl Naive {
+    /// Runs `work` with messages of another source.
+    pub(crate) fn with_source<T>(&mut self, source: Source, work: impl FnOnce(&mut Self) -> T) -> T {
+        let before = std::mem::replace(&mut self.transit.source, source);
+        let result = work(self);
+        self.transit.source = before;
+        result
+    }
+
+    /// Stores the messages that belong in this partition of a queue, and sends the others. Returns one
+    /// position for each.
+    pub(crate) fn place(
+        &mut self,
+        namespace: &str,
+        name: &str,
+        messages: &[Bytes],
+    ) -> Result<Vec<PositionRun>, Refusal> {
+        let queue = self.whole_queue(namespace, name)?;
+        let queue_id = queue.id;
+        let limit = queue.settings.max_bytes;
+        let Some(row) = queue.partitioning.filter(|_| self.transit.placing != Placing::Arrived) else {
+            return self.store_here(namespace, name, messages);
+        };
+        let homes: Vec<Option<u32>> =
+            messages.iter().map(|message| self.home(&decode(message), row)).collect::<Result<_, _>>()?;
+        let rotates = self.transit.placing != Placing::Local && homes.contains(&None);
+        let homes =
+            Vec::from_iter(homes.iter().map(|it| it.unwrap_or(if rotates { row.turn } else { row.own })));
+        let mut batches = BTreeMap::<u32, Vec<Bytes>>::new();
+        for (home, message) in homes.iter().zip(messages) {
+            batches.entry(*home).or_default().push(message.clone());
+        }
+        let local = batches.remove(&row.own).unwrap_or_default();
+        let way = |target| Way { target, queue_id, ..Way::to_first(namespace, Cargo::Placed, name) };
+        for (target, batch) in &batches {
+            self.check_outbox(&way(*target))?;
+            let more = batch.iter().map(|message| message.len() as u64).max().unwrap_or(0);
+            if limit > 0 && more > limit && self.transit.placing != Placing::Passing {
+                return Err(Refusal::QueueFull { what: "bytes", holds: 0, more, limit });
+            }
+        }
+        let mut stored = self.store_here(namespace, name, &local)?.into_iter();
+        for (target, batch) in batches {
+            let is_forwarded = self.transit.source == Source::Rule;
+            self.send_parcel(Parcel { is_forwarded, ..Parcel::new(way(target), batch) });
+        }
+        if rotates {
+            let turn = (row.turn + 1) % row.count;
+            self.whole_queue(namespace, name)?.partitioning = Some(Partitioning { turn, ..row });
+        }
+        let position = |home: &u32| if *home == row.own { stored.next() } else { Some(RELAYED) };
+        Ok(homes.iter().filter_map(position).collect())
+    }
+
+    /// The partition that a message's content demands.
+    fn home(&self, message: &Message, row: Partitioning) -> Result<Option<u32>, Refusal> {
+        let can_be_refused =
+            self.transit.source == Source::Client && self.transit.placing != Placing::Passing;
+        Ok(match message.partition {
+            Some(given) if given >= row.count && can_be_refused => return Err(invalid("partition")),
+            Some(given) => Some(given % row.count),
+            None if !message.key.is_empty() => Some(of_key(&message.key, row.count)),
+            None if !message.id.is_empty() => Some(of_key(message.id.as_bytes(), row.count)),
+            None => None,
+        })
+    }
+
+    fn store_here(
+        &mut self,
+        namespace: &str,
+        name: &str,
+        messages: &[Bytes],
+    ) -> Result<Vec<PositionRun>, Refusal> {
+        self.note_free_credit();
+        let Self { queues, told, effects, transit, now_ms, is_first_version, .. } = self;
+        let queue = queues.get_mut(&path(namespace, name)).expect("the caller has found it");
+        // Pending copies never keep a forwarded message out.
+        let pressure = queue.pressure.take_if(|_| transit.source == Source::Rule);
+        let is_relayed = matches!(transit.placing, Placing::Arrived | Placing::Passing);
+        let positions = queue.take_in(messages, is_relayed, *now_ms, told, effects);
+        queue.pressure = pressure.or_else(|| queue.pressure.take());
+        for run in positions.iter().flatten().filter(|run| !run.duplicate) {
+            let index = (run.first_position - 1 - queue.before) as usize;
+            queue.messages[index].was_forwarded = transit.source == Source::Rule && !*is_first_version;
+        }
+        positions
+    }
+
+    /// Whether a partition leaves messages for this queue to partition 0, because it lacks the queue.
+    pub(crate) fn passes(&self, namespace: &str, queue: &str) -> bool {
+        partition(namespace) > 0 && !self.queues.contains_key(&path(namespace, queue))
+    }
+
+    /// Leaves messages to partition 0. Without a queue, they are routed by subject there.
+    pub(crate) fn pass(
+        &mut self,
+        namespace: &str,
+        queue: &str,
+        messages: &[Bytes],
+    ) -> Result<Vec<PositionRun>, Refusal> {
+        let way = Way::to_first(namespace, Cargo::Unplaced, queue);
+        self.check_outbox(&way)?;
+        let is_forwarded = self.transit.source == Source::Rule;
+        self.send_parcel(Parcel { is_forwarded, ..Parcel::new(way, messages.to_vec()) });
+        Ok(vec![RELAYED; messages.len()])
+    }
+
+    /// Publishes by subject, along the routes that partition 0 has reported.
+    pub(crate) fn route_as_reported(
+        &mut self,
+        command: &Transact,
+        nth: u32,
+        messages: &[Bytes],
+    ) -> Result<Vec<Placed>, Refusal> {
+        let mut batches = BTreeMap::<&String, Vec<Bytes>>::new();
+        for message in messages {
+            let subject = decode(message).subject;
+            let route = command.routes.iter().find(|route| route.subject == subject);
+            let route = route.filter(|route| !route.queues.is_empty()).ok_or(Refusal::Unroutable(subject))?;
+            route.queues.iter().for_each(|queue| batches.entry(queue).or_default().push(message.clone()));
+        }
+        let mut placed = Vec::new();
+        for (queue, batch) in batches {
+            let attributes =
+                batch.iter().fold(0, |all, it| all | quorate_machine::message::attributes(&decode(it)));
+            let positions = match self.passes(&command.namespace, queue) {
+                true => self.pass(&command.namespace, queue, &batch)?,
+                false => self.publish_to((&command.namespace, queue), &batch, attributes)?,
+            };
+            placed.push(Placed { queue: queue.clone(), positions, nth });
+        }
+        Ok(placed)
+    }
+
+    /// Publishes through exchanges outside partition 0: each queue's copies go there in their own outbox.
+    pub(crate) fn pass_to_exchanges(
+        &mut self,
+        command: &Transact,
+        nth: u32,
+        messages: &[Bytes],
+        done: &mut Transacted,
+    ) -> Result<(), Refusal> {
+        let earlier = &command.publish[..nth as usize];
+        let routed_before = earlier.iter().filter(|batch| batch.queue == "$exchanges");
+        let first: u32 = routed_before.map(|batch| batch.lengths.len() as u32).sum();
+        for route in &command.exchange_routes {
+            let own = (first..).zip(messages).filter(|(number, _)| route.numbers.contains(number));
+            let batch = Vec::from_iter(own.map(|(_, message)| message.clone()));
+            if batch.is_empty() {
+                continue;
+            }
+            let way = Way::to_first(&command.namespace, Cargo::Unplaced, &route.queue);
+            self.check_outbox(&way)?;
+            let positions = vec![RELAYED; batch.len()];
+            self.send_parcel(Parcel { routed_to: Some(route.id), ..Parcel::new(way, batch) });
+            done.published.push(Placed { queue: route.queue.clone(), positions, nth });
+        }
+        let before: u32 = earlier.iter().map(|batch| batch.lengths.len() as u32).sum();
+        for (at, message) in (0..).zip(messages) {
+            if command.exchange_routes.iter().any(|route| route.numbers.contains(&(first + at))) {
+                continue;
+            }
+            if command.tolerance() == Tolerance::None {
+                return Err(Refusal::Unroutable(decode(message).routing_keys()[0].to_string()));
+            }
+            done.unroutable.push(before + at);
+        }
+        Ok(())
+    }
+
+    /// Refuses KV keys beside a lease whose queue places keys differently from the namespace's other queues.
+    pub(crate) fn check_local_keys(&mut self, command: &Transact) -> Result<(), Refusal> {
+        let mut used = Vec::from_iter(command.put.iter().map(|put| &put.key));
+        let mut leased = Vec::from_iter(command.settle.iter().map(|lease| &lease.queue));
+        for require in &command.require {
+            match &require.condition {
+                Some(Condition::Version(wanted)) => used.push(&wanted.key),
+                Some(Condition::Held(leases)) => leased.push(&leases.queue),
+                _ => {}
+            }
+        }
+        used.retain(|key| !key.starts_with(REPLY_PREFIX) && !key.starts_with(IDEMPOTENCY_PREFIX));
+        if used.is_empty() || plain(&command.namespace) == command.namespace || command.namespace.is_empty() {
+            return Ok(());
+        }
+        let keys = self.space(&command.namespace)?.key_partitions;
+        for queue in leased {
+            let row = self.whole_queue(&command.namespace, queue)?.partitioning;
+            if let Some(Partitioning { count: partitions, .. }) = row.filter(|row| row.count != keys) {
+                return Err(Refusal::CrossPartition { queue: queue.clone(), partitions, keys });
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,171 @@
+//! Messages and definitions that wait for another partition.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_machine::command::{Cargo, TrimRelayed};
+use quorate_machine::limits::{DEFINITIONS_IN_TRANSIT_MAX, PENDING_COPIES_MAX, TRANSIT_BYTES_MAX};
+use quorate_machine::reply::{Outcome, Refusal, Reply, Span};
+
+use super::relay::Marker;
+use super::{Placing, Source, partition, plain};
+use crate::naive::Naive;
+
+/// Names an outbox to another partition.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Way {
+    /// The namespace, without a partition.
+    pub namespace: String,
+    /// The partition that has the outbox.
+    pub source: u32,
+    /// The partition that its messages are for. Definitions name theirs one by one.
+    pub target: u32,
+    /// What it holds.
+    pub cargo: Cargo,
+    /// Empty for definitions, and for messages that are routed by subject.
+    pub queue: String,
+    /// Of placed messages: the id of their queue in the source.
+    pub queue_id: u64,
+}
+
+impl Way {
+    /// The outbox from this partition to partition 0.
+    pub(super) fn to_first(namespace: &str, cargo: Cargo, queue: &str) -> Self {
+        Self {
+            namespace: plain(namespace).into(),
+            source: partition(namespace),
+            target: 0,
+            cargo,
+            queue: queue.into(),
+            queue_id: 0,
+        }
+    }
+}
+
+/// Messages that were published together, or one definition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Parcel {
+    /// Its outbox.
+    pub way: Way,
+    /// They have consecutive numbers.
+    pub messages: Vec<Bytes>,
+    /// They are dead letters or forwarded copies.
+    pub is_forwarded: bool,
+    /// If an exchange chose their queue: its id in partition 0.
+    pub routed_to: Option<u64>,
+    /// The partitions that are to get it.
+    pub targets: std::ops::Range<u32>,
+}
+
+impl Parcel {
+    pub(super) fn new(way: Way, messages: Vec<Bytes>) -> Self {
+        Self { targets: way.target..way.target + 1, way, messages, is_forwarded: false, routed_to: None }
+    }
+}
+
+/// What an entry did to a message between partitions. Only the models of all shards together can judge it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Movement {
+    /// A parcel entered its outbox.
+    Sent {
+        /// Of its first message.
+        number: u64,
+        /// The parcel.
+        parcel: Parcel,
+    },
+    /// A partition took a message or a definition.
+    Taken {
+        /// The partition, as `namespace@partition`.
+        target: String,
+        /// The partition that sent it.
+        source: u32,
+        /// Its number there.
+        number: u64,
+        /// Its content.
+        message: Bytes,
+        /// It was an exchange's copy for a queue that has been deleted.
+        is_discarded: bool,
+    },
+    /// A parcel left its outbox.
+    Trimmed {
+        /// Of its first message.
+        number: u64,
+        /// The parcel. It has no targets if its queue was deleted.
+        parcel: Parcel,
+    },
+}
+
+/// What a shard knows about messages between partitions.
+#[derive(Clone, Debug, Default)]
+pub struct Transit {
+    /// By the number of their first message.
+    pub parcels: BTreeMap<u64, Parcel>,
+    /// Of the last entry.
+    pub movements: Vec<Movement>,
+    pub(super) last_number: u64,
+    /// By the ids of the namespace and of the queue or 0, the source and the cargo.
+    pub(super) markers: BTreeMap<(u32, u64, u32, Cargo), Marker>,
+    /// How the current command places messages.
+    pub(crate) placing: Placing,
+    /// Where the messages come from that are being stored.
+    pub(crate) source: Source,
+    /// What the current command has sent.
+    pub(crate) span: Option<Span>,
+}
+
+impl Naive {
+    /// The partitions that still have to get a parcel: none if its queue was deleted.
+    pub fn targets_of(&self, parcel: &Parcel) -> std::ops::Range<u32> {
+        let id = parcel.way.queue_id;
+        if id == 0 || self.queues.values().any(|queue| queue.id == id) {
+            parcel.targets.clone()
+        } else {
+            parcel.way.target..parcel.way.target
+        }
+    }
+
+    /// Whether a partition has anything in transit.
+    pub(crate) fn has_parcels(&self, namespace: &str) -> bool {
+        let is_own = |way: &Way| way.namespace == plain(namespace) && way.source == partition(namespace);
+        self.transit.parcels.values().any(|parcel| is_own(&parcel.way))
+    }
+
+    pub(super) fn check_outbox(&self, way: &Way) -> Result<(), Refusal> {
+        let parcels = self.transit.parcels.values().filter(|parcel| parcel.way == *way);
+        let all = parcels.flat_map(|parcel| &parcel.messages);
+        let messages = all.clone().count() as u64;
+        let bytes = all.map(|message| message.len() as u64).sum();
+        if way.cargo == Cargo::Definitions
+            && (messages >= DEFINITIONS_IN_TRANSIT_MAX || bytes >= TRANSIT_BYTES_MAX)
+        {
+            let what = "changes of queues that wait for a partition";
+            return Err(Refusal::LimitReached { what, limit: DEFINITIONS_IN_TRANSIT_MAX });
+        }
+        if messages >= PENDING_COPIES_MAX || bytes >= TRANSIT_BYTES_MAX {
+            return Err(Refusal::TransitFull { partition: way.target, messages, bytes });
+        }
+        Ok(())
+    }
+
+    /// Appends a parcel to its outbox, and returns its number.
+    pub(super) fn send_parcel(&mut self, parcel: Parcel) -> u64 {
+        let transit = &mut self.transit;
+        let number = transit.last_number.max(self.numbers_from) + 1;
+        transit.last_number = number + parcel.messages.len() as u64 - 1;
+        let first = transit.span.map_or(number, |span| span.first);
+        transit.span = Some(Span { first, last: transit.last_number });
+        transit.movements.push(Movement::Sent { number, parcel: parcel.clone() });
+        transit.parcels.insert(number, parcel);
+        number
+    }
+
+    pub(crate) fn trim_relayed(&mut self, command: &TrimRelayed) -> Outcome {
+        for &number in &command.numbers {
+            if let Some(parcel) = self.transit.parcels.remove(&number) {
+                let parcel = Parcel { targets: self.targets_of(&parcel), ..parcel };
+                self.transit.movements.push(Movement::Trimmed { number, parcel });
+            }
+        }
+        Ok(Reply::Done)
+    }
+}
