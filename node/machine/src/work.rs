@@ -67,7 +67,8 @@ pub enum Kind {
     Refill,
     /// Compaction of a log queue takes a step, or a producer of `Append` may have expired.
     Log,
-    /// A fan-in, or a wait whose message cannot time out by itself, has reached its timeout.
+    /// A fan-in, or a wait whose message cannot time out by itself, has reached its timeout. The steps after it
+    /// are of its publish.
     Join,
     /// Parked messages were redriven or discarded, those of so many that the selector names. Of a command, or
     /// of the job before it.
@@ -108,6 +109,9 @@ pub enum Kind {
     /// The messages from `first` to `end` continue the chunk of an earlier publish of this entry. Of a
     /// publish.
     Joined,
+    /// A join that can no longer be refused tries to store a message; `first` is 1 if the byte quota prevents
+    /// that. The steps after it are of its publish.
+    JoinStores,
 }
 
 /// The number of a key in steps.

@@ -189,7 +189,8 @@ pub(crate) fn transaction(given: &Transact) -> Result<(), Refusal> {
     require(given.publish.len() <= most && is_of_a_size, "publish")?;
     require(given.put.len() <= most, "put")?;
     let taken = given.settle.len() + given.cancel.len() + given.take_parked.len();
-    let written = given.publish.len() + given.put.len();
+    require(given.joins.len() <= most, "joins")?;
+    let written = given.publish.len() + given.put.len() + given.joins.len();
     require(given.require.len() + taken + written > 0, "transaction")
 }
 

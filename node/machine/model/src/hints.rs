@@ -59,7 +59,9 @@ impl Naive {
             _ if self.hint != Some(Hint::OverQuota) => Ok(()),
             Op::Publish(command) => self.refuse_for_bytes(&command.namespace),
             Op::Transact(command)
-                if !command.publish.is_empty() || command.put.iter().any(|it| !it.delete) =>
+                if !command.publish.is_empty()
+                    || !command.joins.is_empty()
+                    || command.put.iter().any(|it| !it.delete) =>
             {
                 self.refuse_for_bytes(&command.namespace)
             }

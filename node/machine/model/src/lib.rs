@@ -29,6 +29,7 @@ pub mod forward;
 pub mod given_up;
 pub mod hints;
 pub mod job;
+mod joins;
 pub mod lifetime;
 mod limits;
 pub mod naive;

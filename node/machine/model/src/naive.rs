@@ -296,6 +296,8 @@ pub struct Kept {
     pub expires_ms: Option<u64>,
     /// It counts as an idempotency key.
     pub is_record: bool,
+    /// A step of a fan-in or an event wrote it, and no client.
+    pub is_join: bool,
 }
 
 /// A namespace.

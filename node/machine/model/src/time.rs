@@ -90,6 +90,7 @@ impl Naive {
         for (number, kept) in (0..).zip(self.kv.values()) {
             let at = |time_ms| Due { time_ms, kind: Kind::Kv, namespace: 0, queue: 0, sub: 0, first: number };
             due.extend(kept.expires_ms.map(at));
+            due.extend(kept.join_due_ms().map(|time_ms| Due { kind: Kind::Join, ..at(time_ms) }));
         }
         due.retain(|one| one.time_ms <= now_ms);
         due.sort();
@@ -106,9 +107,9 @@ impl Naive {
         let behind = self.queues.values().filter(|queue| queue.subs.values().any(|sub| sub.is_behind()));
         let behind: Vec<_> = behind.map(|queue| queue.id).collect();
         let (mut rest, mut steps) = (&due[..], 0);
-        while let Some(step) =
-            take_first(&mut self.told, |step| (Kind::Lease..=Kind::Refill).contains(&step.kind))
-        {
+        while let Some(step) = take_first(&mut self.told, |step| {
+            matches!(step.kind, Kind::Join) || (Kind::Lease..=Kind::Refill).contains(&step.kind)
+        }) {
             steps += 1;
             if matches!(step.kind, Kind::Status | Kind::Refill) {
                 self.refill(Some(step));
@@ -124,7 +125,7 @@ impl Naive {
                     .map_or(0, |one| one.namespace),
                 queue: step.queue,
                 sub: step.sub,
-                first: if matches!(step.kind, Kind::Retain | Kind::Kv) { 0 } else { step.first },
+                first: if matches!(step.kind, Kind::Retain | Kind::Kv | Kind::Join) { 0 } else { step.first },
             };
             let before = rest.partition_point(|one| *one < given);
             if let Some(skipped) = rest[..before].iter().find(|one| self.is_open(**one)) {
@@ -163,7 +164,7 @@ impl Naive {
                 self.carry_on(step.first);
                 return due.iter().take(1).take_while(is_in).count();
             }
-            Kind::Kv => due.iter().take(1).take_while(is_in).count(),
+            Kind::Kv | Kind::Join => due.iter().take(1).take_while(is_in).count(),
             _ => due.iter().take_while(is_in).take_while(|one| one.first < step.end).count(),
         };
         due[..some].iter().for_each(|one| self.carry_out_due(*one));
@@ -218,7 +219,7 @@ impl Naive {
         match due.kind {
             Kind::Producer => self.producers.get(&due.first).is_some_and(|row| row.look_at_ms == due.time_ms),
             Kind::Unused => queue.is_some(),
-            Kind::Kv | Kind::Outbox => true, // nothing else removes them in a tick
+            Kind::Kv | Kind::Outbox | Kind::Join => true, // nothing else removes them in a tick
             Kind::Job => self.jobs.get(&due.first).is_some_and(|job| job.due_ms == due.time_ms),
             Kind::Expiry => queue.is_some_and(|queue| {
                 let is_left = |sub: &Sub| !matches!(sub.row(due.first).at, At::Done | At::Unseen);
@@ -250,6 +251,7 @@ impl Naive {
             Kind::Unused => self.delete_unused(due.queue),
             Kind::Outbox => self.due_outboxes.push(due.first),
             Kind::Kv => self.expire_key(due.time_ms),
+            Kind::Join => self.time_out_join(due.time_ms),
             _ => {}
         }
         let Some(queue) = self.queues.values_mut().find(|queue| queue.id == due.queue) else { return };
@@ -292,7 +294,7 @@ impl Naive {
             position = queue.find_id(id).ok_or_else(|| Refusal::UnknownId(id.clone()))?;
         }
         let has = |sub: &&mut Sub| sub.find(position).is_some_and(|row| row.at != At::Done);
-        let mut subs: Vec<&mut Sub> = queue.subs.values_mut().filter(has).collect();
+        let subs: Vec<&mut Sub> = queue.subs.values_mut().filter(has).collect();
         if subs.is_empty() {
             return Err(Refusal::UnknownMessage(position));
         }
@@ -306,8 +308,12 @@ impl Naive {
             }
             return Ok(Reply::Done);
         }
+        let id = queue.message(position).content.id.clone();
+        let due_ms = self.move_timeout(command, &id, command.deliver_at_ms.max(now_ms))?;
+        let queue = self.queue(&command.namespace, &command.queue)?;
+        let mut subs: Vec<&mut Sub> = queue.subs.values_mut().filter(has).collect();
         let message = &mut queue.messages[(position - 1 - queue.before) as usize];
-        message.due_ms = command.deliver_at_ms.max(now_ms);
+        message.due_ms = due_ms;
         message.expiry_is_ahead = message.ttl_ms > 0;
         for sub in &mut subs {
             let row = sub.row_mut(position);

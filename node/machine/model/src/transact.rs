@@ -96,7 +96,11 @@ impl Naive {
             self.publish_part(command, nth, &mut done)?;
         }
         for put in &command.put {
-            done.versions.push(self.put(&command.namespace, put)?);
+            fields::put(put)?;
+            done.versions.push(self.put(&command.namespace, put, false, true)?);
+        }
+        for (nth, join) in (command.publish.len() as u32..).zip(&command.joins) {
+            self.join(&command.namespace, join, nth, &mut done)?;
         }
         Ok(done)
     }
@@ -229,8 +233,13 @@ impl Naive {
         Ok(placed)
     }
 
-    fn put(&mut self, namespace: &str, put: &Put) -> Result<u64, Refusal> {
-        fields::put(put)?;
+    pub(crate) fn put(
+        &mut self,
+        namespace: &str,
+        put: &Put,
+        is_join: bool,
+        needs_quota: bool,
+    ) -> Result<u64, Refusal> {
         let mut space = self.space(namespace)?;
         space.last_version = (space.last_version + 1).max(self.numbers_from);
         self.set_space(namespace, space);
@@ -240,8 +249,14 @@ impl Naive {
             self.kv.remove(&path);
         } else {
             let is_record = self.has_outboxes && put.key.starts_with(IDEMPOTENCY_PREFIX);
-            let kept = Kept { version: space.last_version, value: put.value.clone(), expires_ms, is_record };
-            if self.kv.insert(path, kept).is_none_or(|old| old.is_record != is_record) {
+            let kept = Kept {
+                version: space.last_version,
+                value: put.value.clone(),
+                expires_ms,
+                is_record,
+                is_join,
+            };
+            if self.kv.insert(path, kept).is_none_or(|old| old.is_record != is_record) && needs_quota {
                 let (keys, records) = self.keys_in(namespace);
                 match is_record {
                     true => check("idempotency_keys", records, space.quotas.idempotency_keys)?,

@@ -90,7 +90,9 @@ fn of_sessions(op: &Op) -> Result<(), Refusal> {
             require(one.first_seq > 0 || one.producer == 0 && one.epoch == 0, "first_seq")
         }
         Op::Transact(one) => transact(one),
-        Op::PartitionQueue(_) | Op::Relay(_) | Op::TrimRelayed(_) => partitions::validate(op),
+        Op::PartitionQueue(_) | Op::Relay(_) | Op::TrimRelayed(_) | Op::AvoidPartitions(_) => {
+            partitions::validate(op)
+        }
         Op::Attach(one) => {
             of_sub(&one.namespace, &one.queue, ("subscription", &one.subscription))?;
             require((0..3).contains(&one.role), "role")?;
@@ -200,6 +202,7 @@ fn transact(one: &Transact) -> Result<(), Refusal> {
         batch(&publish.lengths, &publish.messages)?;
     }
     one.put.iter().try_for_each(fields::put)?;
+    one.joins.iter().try_for_each(crate::joins::validate)?;
     require(one.reports.windows(2).all(|pair| pair[0].nth < pair[1].nth), "report")?;
     one.reports.iter().try_for_each(|report| {
         let range =

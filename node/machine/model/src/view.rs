@@ -205,7 +205,7 @@ pub fn next_deadline(naive: &Naive) -> Option<u64> {
     let of_expiries = naive.queues.values().flat_map(expiries);
     let of_producers = naive.producers.values().map(|row| row.look_at_ms);
     let of_jobs = naive.jobs.values().map(|job| job.due_ms);
-    let of_state = naive.kv.values().filter_map(|kept| kept.expires_ms);
+    let of_state = naive.kv.values().flat_map(|kept| kept.expires_ms.into_iter().chain(kept.join_due_ms()));
     let of_ages = naive.queues.values().filter_map(|queue| {
         let mut within = queue.batches.iter().filter(|batch| !batch.is_past);
         within.next().and_then(|batch| queue.too_old_ms(batch))

@@ -29,18 +29,17 @@ pub(super) fn advance<S: Store>(
     if next > before {
         tx.rows.put(&place, row::of_u64(next))?;
     }
-    if before != 0 {
-        return Ok(());
+    let known = number(&tx.rows, &all)?;
+    if command.floor > known {
+        tx.rows.put(&all, row::of_u64(command.floor))?;
     }
     // The floor takes over from the markers that it covers: a relay of a deposed leader may still arrive.
-    let floor = command.floor.max(number(&tx.rows, &all)?);
     let mut from = place.next();
-    for _ in 0..EXAMINED {
+    for _ in 0..if before == 0 { EXAMINED } else { 0 } {
         let Some((found, value)) = tx.rows.first(&from, &all.end())? else { break };
         let found = Key::read(&found)?;
-        if row::to_u64(&value)? <= floor {
+        if row::to_u64(&value)? <= known.max(command.floor) {
             tx.rows.remove(&found, &value)?;
-            tx.rows.put(&all, row::of_u64(floor))?;
         }
         from = found.next();
     }

@@ -113,7 +113,9 @@ fn carry_out<S: Store>(
         Some(Due::Compaction) => crate::log::compact::run(tx, row).map(|()| Some(Part::single(0))),
         Some(Due::Appender) => super::log_append::expire(tx, row).map(|()| Some(Part::single(0))),
         Some(Due::Kv) => put::expire(tx, row).map(|()| Some(Part::single(0))),
-        Some(Due::Join) => super::joins::time_out(tx, row).map(|()| Some(Part::single(0))),
+        Some(Due::Join) => {
+            super::joins::time_out(tx, row).map(|()| Some(Part { queue: 0, sub: 0, first: 0, end: 0 }))
+        }
         Some(Due::Retain) => {
             let queue = Fields::of(row).queue()?;
             let (first, end) = sweep::due(tx, row)?;

@@ -274,17 +274,17 @@ fn publish_is_refused_while_a_binding_is_stopped_because_its_owner_lost_permissi
     both.run_as("ops", bind("amq.fanout", "pay", ""));
     both.run(send("amq.fanout", &["a"]));
     both.run(both.put_user("ops", Some(vec![grant("*", Permission::Consume)])));
-    assert_eq!(both.try_run(send("amq.fanout", &["b"])), Err(Refusal::Stopped("pay".into())));
+    let Op::Transact(tolerant) = send("amq.fanout", &["b"]) else { panic!("a publish is a transaction") };
+    let strict = Op::from(Transact { tolerance: Tolerance::Unroutable.into(), ..tolerant.clone() });
+    assert_eq!(both.try_run(strict.clone()), Err(Refusal::Stopped("pay".into())));
     both.run(target("other", 9));
     both.run(bind("amq.fanout", "other", ""));
-    assert_eq!(both.try_run(send("amq.fanout", &["c"])), Err(Refusal::Stopped("pay".into())));
+    assert_eq!(both.try_run(strict), Err(Refusal::Stopped("pay".into())));
     assert_eq!([both.bodies("pay"), both.bodies("other")], ["a", ""]);
 
-    let Op::Transact(strict) = send("amq.fanout", &["d"]) else { panic!("a publish is a transaction") };
-    let tolerant = Transact { tolerance: Tolerance::Rejected.into(), ..strict };
     let Ok(Reply::Transacted(done)) = both.try_run(Op::from(tolerant)) else { panic!("it commits") };
     assert_eq!(done.rejected, [0]);
-    assert_eq!([both.bodies("pay"), both.bodies("other")], ["a", "d"]);
+    assert_eq!([both.bodies("pay"), both.bodies("other")], ["a", "b"]);
 }
 
 #[test]

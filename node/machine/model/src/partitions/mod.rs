@@ -6,6 +6,7 @@
 pub(crate) mod compare;
 mod definitions;
 mod relay;
+mod rotation;
 mod split;
 mod transit;
 
@@ -14,7 +15,7 @@ use quorate_machine::limits::RELAY_PARCELS_MAX;
 use quorate_machine::reply::Refusal;
 use quorate_terms::partitions::{PARTITIONS_MAX, split};
 
-pub(crate) use split::{Placing, Source};
+pub(crate) use split::{Placing, RELAYED, Source};
 pub use transit::{Movement, Parcel, Transit, Way};
 
 use crate::fields::{is_name, is_queue_name, require};
@@ -65,6 +66,11 @@ pub(crate) fn validate(op: &Op) -> Result<(), Refusal> {
         Op::PartitionQueue(command) => validate_count(command),
         Op::Relay(command) => validate_relay(command),
         Op::TrimRelayed(command) => require(command.numbers.len() <= RELAY_PARCELS_MAX, "numbers"),
+        Op::AvoidPartitions(command) => {
+            require(is_namespace(&command.namespace), "namespace")?;
+            let ascend = command.partitions.windows(2).all(|pair| pair[0] < pair[1]);
+            require(ascend && command.partitions.iter().all(|one| *one < PARTITIONS_MAX), "partitions")
+        }
         _ => Ok(()),
     }
 }
@@ -83,6 +89,7 @@ fn validate_relay(command: &Relay) -> Result<(), Refusal> {
     let fits = match (Cargo::try_from(command.cargo), split(&command.namespace).1) {
         (Ok(Cargo::Placed), Some(_)) => !["", "$exchanges"].contains(&command.queue.as_str()),
         (Ok(Cargo::Unplaced), Some(0)) => true,
+        (Ok(Cargo::Joins), Some(_)) => command.queue.is_empty(),
         (Ok(Cargo::Definitions), Some(target)) => {
             command.queue.is_empty() && (target == 0) != (command.source == 0)
         }

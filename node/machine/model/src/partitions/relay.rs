@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_machine::command::{Cargo, Definition, Parcel, Publish, PublishTo, Relay, Transact};
+use quorate_machine::command::{Cargo, Definition, Join, Parcel, Publish, PublishTo, Relay, Transact};
 use quorate_machine::message::Message;
 use quorate_machine::reply::{Outcome, Refusal, Reply, Span};
 
@@ -22,11 +22,15 @@ pub(super) struct Marker {
 impl Naive {
     pub(crate) fn relay(&mut self, command: &Relay) -> Outcome {
         let space = self.space(&command.namespace)?.id;
+        let is_by_name = self.has_joins && command.cargo() == Cargo::Unplaced;
+        let name = (space, command.source, command.queue.clone());
+        let known = [self.transit.passed.get(&name), self.transit.floors.get(&(space, command.source))];
+        let passed = known.into_iter().flatten().copied().max().filter(|_| is_by_name).unwrap_or(0);
         let queue = match command.queue.as_str() {
             "" => 0,
             name => match self.queue(&command.namespace, name) {
                 Ok(queue) => queue.id,
-                Err(missing) => return self.discard_routed(command, missing),
+                Err(missing) => return self.discard_routed(command, passed, missing),
             },
         };
         if command.cargo() == Cargo::Placed {
@@ -34,12 +38,18 @@ impl Naive {
         }
         let key = (space, queue, command.source, command.cargo());
         let before = self.transit.markers.get(&key).copied().unwrap_or_default();
-        self.transit.placing =
-            if command.cargo() == Cargo::Unplaced { Placing::Passing } else { Placing::Arrived };
-        let mut next = before.next;
+        let passes = matches!(command.cargo(), Cargo::Unplaced | Cargo::Joins);
+        self.transit.placing = if passes { Placing::Passing } else { Placing::Arrived };
+        let mut next = before.next.max(passed);
         let blocked = self.take_all(command, &mut next).err().map(Box::new);
+        if is_by_name {
+            self.transit.passed.insert(name, next);
+            let floor = self.transit.floors.entry((space, command.source)).or_default();
+            *floor = command.floor.max(*floor);
+            return Ok(Reply::Relayed { next, blocked, onward: None });
+        }
         let is_repeat = command.parcels.first().is_some_and(|first| first.number < before.next);
-        let sent = self.transit.span.filter(|_| command.cargo() != Cargo::Definitions);
+        let sent = self.transit.span.filter(|_| command.cargo() != Cargo::Definitions && !self.is_passing());
         let onward = Span::join(before.onward.filter(|_| is_repeat), sent);
         if next > before.next {
             self.transit.markers.insert(key, Marker { next, onward });
@@ -47,15 +57,16 @@ impl Naive {
         Ok(Reply::Relayed { next, blocked, onward })
     }
 
-    /// An exchange's copies end with their queue. Other messages wait for it.
-    fn discard_routed(&mut self, command: &Relay, missing: Refusal) -> Outcome {
-        let routed = Vec::from_iter(command.parcels.iter().take_while(|parcel| parcel.is_routed));
-        let Some(last) = routed.last() else { return Err(missing) };
-        for parcel in &routed {
+    /// An exchange's copies end with their queue, and what is below `passed` was taken. The rest waits.
+    fn discard_routed(&mut self, command: &Relay, passed: u64, missing: Refusal) -> Outcome {
+        let gone =
+            Vec::from_iter(command.parcels.iter().take_while(|one| one.is_routed || one.end() <= passed));
+        let Some(last) = gone.last() else { return Err(missing) };
+        for parcel in gone.iter().filter(|parcel| parcel.end() > passed) {
             self.note_taken(command, parcel.number, &cut(&parcel.lengths, &parcel.messages), true);
         }
-        let blocked = (routed.len() < command.parcels.len()).then(|| Box::new(missing));
-        Ok(Reply::Relayed { next: last.end(), blocked, onward: None })
+        let blocked = (gone.len() < command.parcels.len()).then(|| Box::new(missing));
+        Ok(Reply::Relayed { next: last.end().max(passed), blocked, onward: None })
     }
 
     /// Placed messages wait until both partitions have the same queue, and the target all its changes.
@@ -123,6 +134,10 @@ impl Naive {
             self.atomically(|own| own.take_definition(namespace, parcel.number, definition))?;
             return Ok(true);
         }
+        if command.cargo() == Cargo::Joins {
+            let join = Join::decode(messages[0].clone()).map_err(|_| invalid("parcels"))?;
+            return self.with_source(Source::Client, |own| own.take_join(namespace, &join)).map(|()| true);
+        }
         if name.is_empty() {
             let (lengths, messages) = Publish::pack(messages);
             let publish =
@@ -130,8 +145,10 @@ impl Naive {
             let routing = Transact { namespace: namespace.clone(), publish, ..Transact::default() };
             return self.with_source(Source::Client, |own| own.transact(&routing)).map(|_| true);
         }
+        let is_passing = self.is_passing();
         let queue = self.queue(namespace, name)?;
-        queue.pressure.clone().filter(|_| !parcel.is_forwarded).map_or(Ok(()), Err)?;
+        let stays = !is_passing || queue.partitioning.is_none();
+        queue.pressure.clone().filter(|_| stays && !parcel.is_forwarded).map_or(Ok(()), Err)?;
         if parcel.is_routed && parcel.origin != queue.id {
             return Ok(false);
         }

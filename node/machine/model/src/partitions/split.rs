@@ -14,7 +14,7 @@ use crate::naive::{Naive, invalid};
 use crate::namespaces::path;
 
 /// The receipt of a message that has its position in another partition.
-const RELAYED: PositionRun = PositionRun { first_position: 0, count: 1, duplicate: false };
+pub(crate) const RELAYED: PositionRun = PositionRun { first_position: 0, count: 1, duplicate: false };
 
 /// Where the messages of a command go.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,6 +28,8 @@ pub(crate) enum Placing {
     Passing,
     /// All stay.
     Arrived,
+    /// All stay, and can be refused like a client's.
+    Chosen,
 }
 
 impl Placing {
@@ -73,22 +75,42 @@ impl Naive {
         name: &str,
         messages: &[Bytes],
     ) -> Result<Vec<PositionRun>, Refusal> {
+        match self.place_unless_full(namespace, name, messages, false) {
+            // Those that rotate may fit elsewhere. The others are refused again.
+            Err(Refusal::QueueFull { .. } | Refusal::LagReached { .. }) if self.has_joins => {
+                self.place_unless_full(namespace, name, messages, true)
+            }
+            placed => placed,
+        }
+    }
+
+    fn place_unless_full(
+        &mut self,
+        namespace: &str,
+        name: &str,
+        messages: &[Bytes],
+        is_full: bool,
+    ) -> Result<Vec<PositionRun>, Refusal> {
         let queue = self.whole_queue(namespace, name)?;
         let queue_id = queue.id;
         let limit = queue.settings.max_bytes;
-        let Some(row) = queue.partitioning.filter(|_| self.transit.placing != Placing::Arrived) else {
+        let Some(row) = queue
+            .partitioning
+            .filter(|_| !matches!(self.transit.placing, Placing::Arrived | Placing::Chosen))
+        else {
             return self.store_here(namespace, name, messages);
         };
         let homes: Vec<Option<u32>> =
             messages.iter().map(|message| self.home(&decode(message), row)).collect::<Result<_, _>>()?;
         let rotates = self.transit.placing != Placing::Local && homes.contains(&None);
-        let homes =
-            Vec::from_iter(homes.iter().map(|it| it.unwrap_or(if rotates { row.turn } else { row.own })));
+        let turn = if rotates { self.next_in_turn(namespace, name, row, is_full)? } else { row.own };
+        let homes = Vec::from_iter(homes.iter().map(|it| it.unwrap_or(turn)));
         let mut batches = BTreeMap::<u32, Vec<Bytes>>::new();
         for (home, message) in homes.iter().zip(messages) {
             batches.entry(*home).or_default().push(message.clone());
         }
-        let local = batches.remove(&row.own).unwrap_or_default();
+        let here = Some(row.own).filter(|_| !self.is_passing());
+        let local = here.and_then(|own| batches.remove(&own)).unwrap_or_default();
         let way = |target| Way { target, queue_id, ..Way::to_first(namespace, Cargo::Placed, name) };
         for (target, batch) in &batches {
             self.check_outbox(&way(*target))?;
@@ -103,15 +125,15 @@ impl Naive {
             self.send_parcel(Parcel { is_forwarded, ..Parcel::new(way(target), batch) });
         }
         if rotates {
-            let turn = (row.turn + 1) % row.count;
+            let turn = (turn + 1) % row.count;
             self.whole_queue(namespace, name)?.partitioning = Some(Partitioning { turn, ..row });
         }
-        let position = |home: &u32| if *home == row.own { stored.next() } else { Some(RELAYED) };
+        let position = |home: &u32| if Some(*home) == here { stored.next() } else { Some(RELAYED) };
         Ok(homes.iter().filter_map(position).collect())
     }
 
     /// The partition that a message's content demands.
-    fn home(&self, message: &Message, row: Partitioning) -> Result<Option<u32>, Refusal> {
+    pub(crate) fn home(&self, message: &Message, row: Partitioning) -> Result<Option<u32>, Refusal> {
         let can_be_refused =
             self.transit.source == Source::Client && self.transit.placing != Placing::Passing;
         Ok(match message.partition {

@@ -30,7 +30,7 @@ pub struct Way {
 
 impl Way {
     /// The outbox from this partition to partition 0.
-    pub(super) fn to_first(namespace: &str, cargo: Cargo, queue: &str) -> Self {
+    pub(crate) fn to_first(namespace: &str, cargo: Cargo, queue: &str) -> Self {
         Self {
             namespace: plain(namespace).into(),
             source: partition(namespace),
@@ -58,7 +58,7 @@ pub struct Parcel {
 }
 
 impl Parcel {
-    pub(super) fn new(way: Way, messages: Vec<Bytes>) -> Self {
+    pub(crate) fn new(way: Way, messages: Vec<Bytes>) -> Self {
         Self { targets: way.target..way.target + 1, way, messages, is_forwarded: false, routed_to: None }
     }
 }
@@ -105,6 +105,14 @@ pub struct Transit {
     pub(super) last_number: u64,
     /// By the ids of the namespace and of the queue or 0, the source and the cargo.
     pub(super) markers: BTreeMap<(u32, u64, u32, Cargo), Marker>,
+    /// How far unplaced messages are taken, by the namespace's id, the source and the queue's name.
+    pub(super) passed: BTreeMap<(u32, u32, String), u64>,
+    /// The highest floor of each source, by the namespace's id and the source.
+    pub(super) floors: BTreeMap<(u32, u32), u64>,
+    /// The partitions that are down, by the namespace's id.
+    pub(super) avoided: BTreeMap<u32, Vec<u32>>,
+    /// When each outbox was created or last trimmed; 0 before version 7.
+    pub(super) progress_ms: BTreeMap<Way, u64>,
     /// How the current command places messages.
     pub(crate) placing: Placing,
     /// Where the messages come from that are being stored.
@@ -130,7 +138,23 @@ impl Naive {
         self.transit.parcels.values().any(|parcel| is_own(&parcel.way))
     }
 
-    pub(super) fn check_outbox(&self, way: &Way) -> Result<(), Refusal> {
+    pub(crate) fn has_outbox(&self, way: &Way) -> bool {
+        self.transit.parcels.values().any(|parcel| parcel.way == *way)
+    }
+
+    /// Whether the current messages were accepted elsewhere, and only pass through this partition.
+    pub(crate) fn is_passing(&self) -> bool {
+        self.has_joins && self.transit.placing == Placing::Passing
+    }
+
+    fn note_progress(&mut self, way: &Way) {
+        self.transit.progress_ms.insert(way.clone(), if self.has_joins { self.now_ms } else { 0 });
+    }
+
+    pub(crate) fn check_outbox(&self, way: &Way) -> Result<(), Refusal> {
+        if self.is_passing() {
+            return Ok(());
+        }
         let parcels = self.transit.parcels.values().filter(|parcel| parcel.way == *way);
         let all = parcels.flat_map(|parcel| &parcel.messages);
         let messages = all.clone().count() as u64;
@@ -148,7 +172,10 @@ impl Naive {
     }
 
     /// Appends a parcel to its outbox, and returns its number.
-    pub(super) fn send_parcel(&mut self, parcel: Parcel) -> u64 {
+    pub(crate) fn send_parcel(&mut self, parcel: Parcel) -> u64 {
+        if !self.has_outbox(&parcel.way) {
+            self.note_progress(&parcel.way);
+        }
         let transit = &mut self.transit;
         let number = transit.last_number.max(self.numbers_from) + 1;
         transit.last_number = number + parcel.messages.len() as u64 - 1;
@@ -162,6 +189,7 @@ impl Naive {
     pub(crate) fn trim_relayed(&mut self, command: &TrimRelayed) -> Outcome {
         for &number in &command.numbers {
             if let Some(parcel) = self.transit.parcels.remove(&number) {
+                self.note_progress(&parcel.way);
                 let parcel = Parcel { targets: self.targets_of(&parcel), ..parcel };
                 self.transit.movements.push(Movement::Trimmed { number, parcel });
             }

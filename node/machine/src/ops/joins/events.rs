@@ -7,7 +7,7 @@
 use quorate_terms::joins::{EVENT_HEADER, TIMEOUT_HEADER};
 
 use super::Decision;
-use super::home::{self, Encoded, Home, decode, with_header};
+use super::home::{Encoded, Home, decode, with_header};
 use crate::command::{Join, JoinOutcome};
 use crate::error::Stop;
 use crate::ids;
@@ -61,7 +61,7 @@ fn set_timer<S: Store>(
     let is_elsewhere = homes.is_some_and(|homes| homes.each != [home.partition]);
     let delay_ms = join.timeout_ms.max(1) + if is_elsewhere { JOIN_TIMER_MARGIN_MS } else { 0 };
     let outer = std::mem::replace(&mut tx.placing, Placing::Chosen);
-    let positions = home::store(tx, queue, &Encoded::of(&Message { delay_ms, ..message }));
+    let positions = home.store(tx, queue, &Encoded::of(&Message { delay_ms, ..message }));
     tx.placing = outer;
     home.published = Some(Placed { queue: join.queue.clone(), positions: positions?, nth: 0 });
     Ok(is_elsewhere)

@@ -16,6 +16,7 @@ use crate::store::{Read, Store};
 use crate::tables::row::{StoredParcel, Transit};
 use crate::tables::{QueueId, key};
 use crate::tx::Tx;
+use crate::work::{Kind, Step};
 use crate::{lookup, transit};
 
 /// The partition in which a step is applied.
@@ -56,6 +57,29 @@ impl Home {
         Ok(lookup::find_queue(rows, self.id, Name::queue("queue", name)?)?)
     }
 
+    /// Publishes a message to a queue that this partition has.
+    pub(super) fn store<S: Store>(
+        &self,
+        tx: &mut Tx<'_, S>,
+        queue: QueueId,
+        message: &Encoded,
+    ) -> Result<Vec<PositionRun>, Stop> {
+        message.messages().check_attributes(tx, queue)?;
+        let plan = append::plan(tx, queue, message.messages());
+        if self.is_accepted {
+            let first = matches!(plan, Err(Stop::Refused(Refusal::QuotaReached { .. }))).into();
+            tx.steps.push(Step {
+                time_ms: tx.now_ms,
+                kind: Kind::JoinStores,
+                queue: queue.queue,
+                sub: 0,
+                first,
+                end: 0,
+            });
+        }
+        Ok(plan?.carry_out(tx)?)
+    }
+
     /// Publishes a message. If the step is accepted and the queue cannot take it now, it waits in an outbox.
     pub(super) fn publish<S: Store>(
         &mut self,
@@ -67,7 +91,7 @@ impl Home {
         let outbox = Transit { queue: queue.into(), cargo: Cargo::Unplaced.into(), ..self.outbox() };
         let is_behind = self.is_accepted && tx.rows.get(&key::transit(self.id, &outbox))?.is_some();
         let stored = match self.queue(&tx.rows, queue)? {
-            Some(id) if !is_behind => store(tx, id, &encoded),
+            Some(id) if !is_behind => self.store(tx, id, &encoded),
             None if !self.is_accepted && self.partition > 0 => {
                 let from = (self.id, self.namespace.as_str(), self.partition);
                 split::pass_to_first(tx, from, queue, encoded.messages()).map(|()| in_transit())
@@ -89,15 +113,6 @@ impl Home {
 
 fn in_transit() -> Vec<PositionRun> {
     vec![PositionRun { first_position: 0, count: 1, duplicate: false }]
-}
-
-pub(super) fn store<S: Store>(
-    tx: &mut Tx<'_, S>,
-    queue: QueueId,
-    message: &Encoded,
-) -> Result<Vec<PositionRun>, Stop> {
-    message.messages().check_attributes(tx, queue)?;
-    Ok(append::plan(tx, queue, message.messages())?.carry_out(tx)?)
 }
 
 /// One message as a batch.

@@ -26,6 +26,7 @@ use crate::tables::key;
 use crate::tables::row::{StoredParcel, Transit};
 use crate::transit::Placing;
 use crate::tx::Tx;
+use crate::work::{Kind, Step};
 use crate::{lookup, quotas, transit, validate};
 
 /// Rejected steps that are listed.
@@ -164,6 +165,7 @@ pub(super) fn time_out<S: Store>(tx: &mut Tx<'_, S>, deadline: &[u8]) -> Result<
     let Found::Record(record) = joins::read(&tx.rows, id, KvKey::stored(&name)?)? else {
         return Err(StoreError(format!("{name:?} has a timeout but no record")));
     };
+    tx.steps.push(Step { time_ms: record.due_ms(), kind: Kind::Join, queue: 0, sub: 0, first: 0, end: 1 });
     let outer = std::mem::replace(&mut tx.placing, Placing::Passing);
     let done = expire(tx, id, &name, record);
     tx.placing = outer;

@@ -2,6 +2,9 @@
 
 use base64::Engine as _;
 use bytes::Bytes;
+use proptest::option;
+use proptest::prelude::*;
+use proptest::sample::select;
 use prost::Message as _;
 use quorate_machine::command::JoinOutcome::{Delivered, Duplicate, Kept, Late, Relayed};
 use quorate_machine::command::{
@@ -81,8 +84,30 @@ pub fn everything_new() -> Vec<Op> {
     ]
 }
 
+/// Any step of two fan-ins and three events, with short timeouts.
+pub fn any_step(queues: &'static [&'static str]) -> impl Strategy<Value = Join> + Clone {
+    let of = prop_oneof![9 => Just(2), 1 => Just(3)];
+    let place = (select(&["", "", "k1", "k2", "k3"][..]), option::weighted(0.2, 0..4u32));
+    (0..8, 0..3usize, 0..2u32, of, select(queues), 1..400u64, place).prop_map(
+        |(kind, name, index, of, queue, timeout_ms, (key, partition))| {
+            let mut message = Message { key: key.into(), partition, ..Message::default() };
+            let fan_in = format!("fan-in/{}", name % 2);
+            let join = match kind {
+                0..3 => Join { key: fan_in, ..child(index, of, queue) },
+                3 => Join { key: fan_in, timeout_ms, ..timeout(of, queue) },
+                4 | 5 => Join { timeout_ms, ..wait(&name.to_string(), queue, 0) },
+                _ => return signal(&name.to_string()),
+            };
+            if join.kind() == JoinKind::Wait {
+                message.id.clone_from(&join.key);
+            }
+            Join { message: message.encode_to_vec().into(), ..join }
+        },
+    )
+}
+
 fn start() -> Cluster {
-    Cluster::with([plain("jobs").into(), partitioned(plain("parts"), 4)])
+    Cluster::modelled().defining([plain("jobs").into(), partitioned(plain("parts"), 4)])
 }
 
 impl Cluster {

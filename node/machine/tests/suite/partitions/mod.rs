@@ -3,7 +3,6 @@
 mod exchanges;
 pub mod joins;
 pub mod largest;
-mod model;
 mod passing;
 mod random;
 mod relays;
@@ -21,6 +20,7 @@ use quorate_machine::message::{Message, attributes};
 use quorate_machine::read::{self, Outbound, Waiting};
 use quorate_machine::reply::{Outcome, Refusal, Reply};
 use quorate_machine::tables::Table;
+use quorate_model::naive::Naive;
 use quorate_terms::partitions::bind;
 use quorate_terms::routing::EXCHANGES;
 
@@ -34,16 +34,28 @@ struct Cluster([World; 3]);
 
 impl Cluster {
     fn new() -> Self {
-        let mut cluster = Self([World::new(), World::new(), World::new()]);
+        Self::of(World::new)
+    }
+
+    /// One whose shards are each compared with the reference model.
+    fn modelled() -> Self {
+        Self::of(|| World { naive: Some(Naive::default()), ..World::new() })
+    }
+
+    fn of(world: impl Fn() -> World) -> Self {
+        let mut cluster = Self([world(), world(), world()]);
         (1..PARTITIONS).for_each(|at| drop(cluster.ok(at, add_partition(at))));
         cluster
     }
 
     /// Applies commands in partition 0, and relays their results.
     fn with(ops: impl IntoIterator<Item = Op>) -> Self {
-        let mut cluster = Self::new();
-        ops.into_iter().for_each(|op| cluster.define(op));
-        cluster
+        Self::new().defining(ops)
+    }
+
+    fn defining(mut self, ops: impl IntoIterator<Item = Op>) -> Self {
+        ops.into_iter().for_each(|op| self.define(op));
+        self
     }
 
     fn world(&mut self, at: u32) -> &mut World {

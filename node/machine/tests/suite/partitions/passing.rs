@@ -13,7 +13,7 @@ use crate::outbox::{delete, set_limit};
 
 /// Partition 3 lacks this queue.
 fn with_two_partitions() -> Cluster {
-    Cluster::with([partitioned(plain("mail"), 2)])
+    Cluster::modelled().defining([partitioned(plain("mail"), 2)])
 }
 
 impl Cluster {
@@ -54,7 +54,7 @@ impl Cluster {
 #[test]
 fn recreated_queue_does_not_get_the_untrimmed_messages_again() {
     for create in [plain("mail").into(), partitioned(plain("mail"), 2)] {
-        let mut cluster = Cluster::with([create.clone()]);
+        let mut cluster = Cluster::modelled().defining([create.clone()]);
         let relay = cluster.pass("mail", &assigned(0, "ab"));
         cluster.ok(0, delete("mail"));
         let end = relay.parcels[0].end();
@@ -97,7 +97,7 @@ fn only_the_parcels_for_a_stalled_partition_stay_pending() {
         assert_eq!(cluster.bodies(healthy, "mail"), "b");
         cluster.ok(0, set_limit("mail", 9));
         cluster.drain();
-        assert_eq!(cluster.pending(&relay), []);
+        assert!(cluster.pending(&relay).is_empty());
         assert_eq!(cluster.bodies(stalled, "mail"), "xa");
     }
 }
@@ -114,13 +114,13 @@ fn parcel_that_was_passed_on_in_version_6_is_taken_once_and_stays_pending() {
     cluster.forward_to(0);
     assert_eq!(cluster.pending(&relay), [0]);
     cluster.forward_to(1);
-    assert_eq!(cluster.pending(&relay), []);
+    assert!(cluster.pending(&relay).is_empty());
     assert_eq!(cluster.bodies(1, "mail"), "a");
 }
 
 #[test]
 fn messages_without_a_key_avoid_the_partitions_that_are_down() {
-    let mut cluster = Cluster::with([partitioned(plain("jobs"), 4)]);
+    let mut cluster = Cluster::modelled().defining([partitioned(plain("jobs"), 4)]);
     let avoid =
         |partitions: &[u32]| AvoidPartitions { namespace: "default".into(), partitions: partitions.into() };
     cluster.ok(0, avoid(&[1, 3]));
@@ -133,7 +133,7 @@ fn messages_without_a_key_avoid_the_partitions_that_are_down() {
 
 #[test]
 fn messages_without_a_key_avoid_a_stalled_outbox_until_it_moves_again() {
-    let mut cluster = Cluster::with([partitioned(plain("jobs"), 4)]);
+    let mut cluster = Cluster::modelled().defining([partitioned(plain("jobs"), 4)]);
     cluster.ok(0, publish("", "jobs", &assigned(1, "x")));
     cluster.world(0).after(STALLED_OUTBOX_MS);
     cluster.publish_without_key("abcd");
@@ -145,7 +145,7 @@ fn messages_without_a_key_avoid_a_stalled_outbox_until_it_moves_again() {
 
 #[test]
 fn messages_without_a_key_avoid_a_full_partition_0_and_are_refused_when_all_are_full() {
-    let mut cluster = Cluster::with([partitioned(plain("jobs"), 2), set_limit("jobs", 1)]);
+    let mut cluster = Cluster::modelled().defining([partitioned(plain("jobs"), 2), set_limit("jobs", 1)]);
     cluster.ok(0, publish("", "jobs", &assigned(0, "x")));
     cluster.publish_without_key("ab");
     cluster.drain();

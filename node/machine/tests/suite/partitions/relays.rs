@@ -331,7 +331,8 @@ fn retried_cross_partition_transaction_does_not_duplicate_its_in_transit_message
     assert!(spans[0] == spans[1] && spans[0].is_some_and(|span| cluster.is_in_transit(3, span)));
     let relay = cluster.relay_of((3, 0), Cargo::Unplaced);
     let first = cluster.ok(0, relay.clone());
-    assert!(matches!(first, Reply::Relayed { onward: Some(span), .. } if cluster.is_in_transit(0, span)));
+    let onward = read::onward(cluster.store(0), &relay, &[relay.parcels[0].number]).expect("it exists");
+    assert!(matches!(onward[..], [one] if cluster.is_in_transit(0, one.span)));
     assert_eq!(cluster.ok(0, relay), first);
     cluster.drain();
     assert_eq!(cluster.bodies(1, "jobs"), "a");

@@ -1,0 +1,100 @@
+//! Publishes the messages of fan-ins and events, and sets and takes the timers of waiters.
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_machine::command::{Cargo, Join, Reschedule};
+use quorate_machine::limits::JOIN_TIMER_MARGIN_MS;
+use quorate_machine::message::{Header, Message, attributes};
+use quorate_machine::reply::{Placed, PositionRun, Refusal};
+use quorate_machine::work::Kind;
+
+use super::Home;
+use crate::naive::take_first;
+use crate::naive::{At, Naive};
+use crate::namespaces::path;
+use crate::partitions::{Parcel, Placing, RELAYED, Way};
+
+pub(super) fn decode(bytes: impl Into<Bytes>) -> Message {
+    Message::decode(bytes.into()).unwrap_or_default()
+}
+
+pub(super) fn with_header(mut message: Message, name: &str, value: &str) -> Message {
+    message.headers.retain(|header| header.name != name);
+    message.headers.push(Header { name: name.into(), value: value.to_owned().into() });
+    message
+}
+
+impl Naive {
+    /// An accepted step's message waits in an outbox if its queue does not take it, or earlier ones wait.
+    pub(super) fn publish_decided(
+        &mut self,
+        home: &mut Home,
+        queue: &str,
+        message: &Message,
+    ) -> Result<(), Refusal> {
+        let encoded = vec![Bytes::from(message.encode_to_vec())];
+        let way = Way::to_first(&home.namespace, Cargo::Unplaced, queue);
+        let stored = match home.is_accepted {
+            true if self.has_outbox(&way) => None,
+            true => self.store_decided(home, queue, message).ok(),
+            false if self.passes(&home.namespace, queue) => {
+                Some(self.pass(&home.namespace, queue, &encoded)?)
+            }
+            false => Some(self.store_decided(home, queue, message)?),
+        };
+        let positions = stored.unwrap_or_else(|| {
+            self.send_parcel(Parcel::new(way, encoded));
+            vec![RELAYED]
+        });
+        home.published = Some(Placed { queue: queue.into(), positions, nth: 0 });
+        Ok(())
+    }
+
+    fn store_decided(
+        &mut self,
+        home: &Home,
+        queue: &str,
+        message: &Message,
+    ) -> Result<Vec<PositionRun>, Refusal> {
+        let encoded = [Bytes::from(message.encode_to_vec())];
+        self.whole_queue(&home.namespace, queue)?.check_messages(&encoded, attributes(message))?;
+        let step = home.is_accepted.then(|| take_first(&mut self.told, |step| step.kind == Kind::JoinStores));
+        if step.flatten().is_some_and(|step| step.first == 1) {
+            self.refuse_for_bytes(&home.namespace)?;
+        }
+        self.place(&home.namespace, queue, &encoded)
+    }
+
+    /// Stores a waiter's message here, delayed. Returns whether it belongs to another partition.
+    pub(super) fn set_timer(&mut self, home: &mut Home, join: &Join) -> Result<bool, Refusal> {
+        let message = decode(join.message.clone());
+        let is_elsewhere = match self.whole_queue(&home.namespace, &join.queue)?.partitioning {
+            Some(row) => self.home(&message, row)? != Some(row.own),
+            None => false,
+        };
+        let delay_ms = join.timeout_ms.max(1) + u64::from(is_elsewhere) * JOIN_TIMER_MARGIN_MS;
+        let placing = std::mem::replace(&mut self.transit.placing, Placing::Chosen);
+        let positions = self.store_decided(home, &join.queue, &Message { delay_ms, ..message });
+        self.transit.placing = placing;
+        home.published = Some(Placed { queue: join.queue.clone(), positions: positions?, nth: 0 });
+        Ok(is_elsewhere)
+    }
+
+    /// Cancels the message with this id if it is still delayed, and returns it without its delay.
+    pub(super) fn take_timer(
+        &mut self,
+        home: &Home,
+        queue: &str,
+        id: &str,
+    ) -> Result<Option<Message>, Refusal> {
+        let Some(found) = self.queues.get(&path(&home.namespace, queue)) else { return Ok(None) };
+        let Some(position) = found.find_id(id) else { return Ok(None) };
+        if found.subs.values().any(|sub| sub.find(position).is_some_and(|row| row.at == At::Unseen)) {
+            return Err(Refusal::Postponed);
+        }
+        let message = Message { delay_ms: 0, deliver_at_ms: 0, ..found.message(position).content.clone() };
+        let namespace = home.namespace.clone();
+        let cancel = Reschedule { namespace, queue: queue.into(), position, ..Reschedule::default() };
+        Ok(self.reschedule(&cancel).ok().map(|_| message))
+    }
+}

@@ -1,0 +1,127 @@
+//! The JSON records of fan-ins and events.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+use crate::naive::Kept;
+
+/// The order in which fields are written.
+const FIELDS: [&str; 13] = [
+    "count",
+    "last",
+    "key",
+    "children",
+    "timeout",
+    "of",
+    "remaining",
+    "done",
+    "queue",
+    "message",
+    "due_ms",
+    "namespace",
+    "reason",
+];
+
+/// A record: its kind, and what that has.
+#[derive(Clone)]
+pub(super) struct Record {
+    pub(super) kind: String,
+    pub(super) body: Value,
+}
+
+impl Record {
+    pub(super) fn new(kind: &str, body: Value) -> Self {
+        Self { kind: kind.into(), body }
+    }
+
+    /// `None` if the value is no record. What publishes by itself counts only if a step wrote it.
+    pub(super) fn of(kept: &Kept) -> Option<Self> {
+        let mut record = match serde_json::from_slice(&kept.value).ok()? {
+            Value::String(kind) if ["delivered", "relayed"].contains(&kind.as_str()) => {
+                Self::new(&kind, Value::Null)
+            }
+            Value::Object(fields) => fields.into_iter().map(|(kind, body)| Self { kind, body }).next()?,
+            _ => return None,
+        };
+        match record.kind.as_str() {
+            "timed_fan_in" | "waiting_without_timer" if !kept.is_join => return None,
+            "waiting" if !kept.is_join => record.body["due_ms"] = 0.into(),
+            "fan_in" if record.body["queue"].is_null() => record.body["queue"] = "".into(),
+            _ => {}
+        }
+        Some(record)
+    }
+
+    pub(super) fn encode(&self) -> Bytes {
+        match &self.body {
+            Value::Null => json!(self.kind).to_string().into(),
+            body => format!("{{\"{}\":{}}}", self.kind, render(body)).into(),
+        }
+    }
+
+    /// The counts of a fan-in.
+    pub(super) fn children(&self) -> Option<&Value> {
+        match self.kind.as_str() {
+            "fan_in" | "expired_fan_in" => Some(&self.body),
+            "timed_fan_in" => Some(&self.body["children"]),
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_open_fan_in(&self) -> bool {
+        self.kind != "expired_fan_in" && self.children().is_some_and(|children| children["remaining"] != 0)
+    }
+
+    /// The message that it keeps for later.
+    pub(super) fn then(&self) -> &Value {
+        if self.kind == "timed_fan_in" { &self.body["timeout"] } else { &self.body }
+    }
+}
+
+impl Kept {
+    /// When the timeout of its fan-in or waiter is due.
+    pub(crate) fn join_due_ms(&self) -> Option<u64> {
+        let record = self.is_join.then(|| Record::of(self))??;
+        record.then()["due_ms"].as_u64().filter(|due_ms| *due_ms > 0)
+    }
+}
+
+pub(super) fn render(value: &Value) -> String {
+    match value {
+        Value::Object(fields) => {
+            let each =
+                FIELDS.iter().filter_map(|name| Some(format!("\"{name}\":{}", render(fields.get(*name)?))));
+            format!("{{{}}}", Vec::from_iter(each).join(","))
+        }
+        Value::Array(items) => format!("[{}]", Vec::from_iter(items.iter().map(render)).join(",")),
+        other => other.to_string(),
+    }
+}
+
+pub(super) fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+pub(super) fn bytes(value: &Value) -> Vec<u8> {
+    STANDARD.decode(text(value)).unwrap_or_default()
+}
+
+/// Whether each child is done.
+pub(super) fn done(children: &Value) -> Vec<bool> {
+    let bits = bytes(&children["done"]);
+    let of = children["of"].as_u64().unwrap_or(0) as usize;
+    (0..of).map(|index| bits.get(index / 8).is_some_and(|byte| byte >> (index % 8) & 1 == 1)).collect()
+}
+
+pub(super) fn children(done: &[bool], queue: &str) -> Value {
+    let byte = |some: &[bool]| some.iter().rev().fold(0, |byte, is_done| byte * 2 + u8::from(*is_done));
+    let bits = STANDARD.encode(Vec::from_iter(done.chunks(8).map(byte)));
+    let remaining = done.iter().filter(|is_done| !**is_done).count();
+    json!({ "of": done.len(), "remaining": remaining, "done": bits, "queue": queue })
+}
+
+pub(super) fn continuation(queue: &str, message: &[u8], due_ms: u64, namespace: &str) -> Value {
+    json!({ "queue": queue, "message": STANDARD.encode(message), "due_ms": due_ms, "namespace": namespace })
+}
