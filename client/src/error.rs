@@ -59,8 +59,8 @@ pub enum Error {
         position: u64,
     },
     /// The request was sent but got no response, so it may or may not have been applied. For messages, reopen
-    /// the producer session by name and check `last_seq`. If [`Error::is_committed`], it was applied, and only
-    /// its arrival in another partition is unconfirmed.
+    /// the producer session by name and check `last_seq`. If [`Error::is_committed`], it was applied, and
+    /// only its arrival in another partition is unconfirmed.
     #[error("{}", unconfirmed(cause))]
     Unknown {
         /// The reason there was no response, or the error of a later attempt.

@@ -77,8 +77,8 @@ impl Route {
 
 impl Pending {
     /// The message's partition; `None` if the queue has none, or if it is not known. Before the receipt it is
-    /// only the expected one, which is wrong if the count was just raised, or if a message without a key meets
-    /// a full partition. For the real one, await `&mut pending` first.
+    /// only the expected one, which is wrong if the count was just raised, or if a message without a key
+    /// meets a full partition. For the real one, await `&mut pending` first.
     pub fn partition(&self) -> Option<u32> {
         self.route.partition
     }

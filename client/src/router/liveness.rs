@@ -1,9 +1,10 @@
 //! Decides whether a leader that has gone silent has been replaced, or is only slow or idle.
 
 use std::future::pending;
-use std::pin::pin;
+use std::pin::Pin;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -82,15 +83,23 @@ impl ShardRouter {
         address: &Address,
         limit: Duration,
         is_repeated: bool,
-        attempt: impl Future<Output = T>,
+        mut attempt: Pin<&mut impl Future<Output = T>>,
     ) -> Option<T> {
-        let mut attempt = pin!(attempt);
         let undisturbed = limit.min(if is_repeated { HEDGE } else { SILENCE });
         if let Ok(done) = timeout(undisturbed, &mut attempt).await {
             return Some(done);
         }
-        let advertised = self.known.lock().advertised.clone();
-        let replaced = async {
+        tokio::select! {
+            biased;
+            done = timeout(limit - undisturbed, attempt) => done.ok(),
+            () = self.await_replacement(address) => None,
+        }
+    }
+
+    // Boxed, so that it is compiled once and does not enlarge every call.
+    fn await_replacement<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let advertised = self.known.lock().advertised.clone();
             // Otherwise the leader that they name may be this very node, under another address.
             let Some(advertised) = &advertised else { return pending().await };
             let suspect = Suspect { address, advertised: Some(advertised) };
@@ -101,13 +110,7 @@ impl ShardRouter {
                 let leader = self.await_successor(suspect, ASK_DURING_CALL).await;
                 *found = Some((Instant::now(), leader));
             }
-        };
-        tokio::select! {
-            biased;
-            done = attempt => Some(done),
-            () = sleep(limit - undisturbed) => None,
-            () = Box::pin(replaced) => None,
-        }
+        })
     }
 
     /// Returns when a node names another leader. Each is polled by itself, since a second address of the
@@ -174,8 +177,8 @@ impl ShardRouter {
         members(channel).await.map(|_| made == current.channel_made)
     }
 
-    /// Watches the leader of a stream on which nothing is due, and returns when it has been replaced. One that
-    /// still answers is kept, whatever others may believe.
+    /// Watches the leader of a stream on which nothing is due, and returns when it has been replaced. One
+    /// that still answers is kept, whatever others may believe.
     pub(crate) async fn await_gone(&self, current: &Leader) {
         loop {
             match self.check(current).await {

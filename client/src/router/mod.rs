@@ -5,6 +5,7 @@ mod members;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
+use std::pin::pin;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
@@ -202,7 +203,8 @@ impl ShardRouter {
             }
             let link = (lane.0, address.clone(), channel_made);
             let limit = patience.min(deadline - now);
-            let result = self.unless_replaced(&address, limit, maybe_applied, attempt(channel, link)).await;
+            let result =
+                self.unless_replaced(&address, limit, maybe_applied, pin!(attempt(channel, link))).await;
             if result.is_none() {
                 patience = (patience * 2).min(ATTEMPT_MAX);
                 self.connect_anew(&address);

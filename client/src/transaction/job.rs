@@ -43,15 +43,16 @@ impl Transaction {
         let mut jobs = std::mem::take(&mut self.jobs);
         // A handler that has acknowledged its message itself has not lost it.
         jobs.retain(|job| !job.lease.is_committed() && !self.settles(job));
-        if jobs.is_empty() {
-            return self.run().await;
-        }
+        if jobs.is_empty() { self.run().await } else { Box::pin(self.run_checking(jobs)).await }
+    }
+
+    async fn run_checking(&mut self, jobs: Vec<JobLease>) -> Result<(Committed, Skipped), Error> {
         self.forgotten = None;
         let required = self.parts.require.len();
         if required + jobs.len() + self.coordinated.len() <= TRANSACTION_PARTS_MAX {
             let core = self.core.clone();
             let leases = self.leases.clone();
-            match Box::pin(self.run_holding(&jobs)).await {
+            match self.run_holding(&jobs).await {
                 Err(error) if needs_another_partition(&error) => {}
                 done => return done,
             }
@@ -62,9 +63,9 @@ impl Transaction {
         }
         // One log entry cannot hold both, so the leases are checked just before.
         for some in jobs.chunks(TRANSACTION_PARTS_MAX) {
-            Box::pin(Transaction::new(self.core.unbound()).run_holding(some)).await?;
+            Transaction::new(self.core.unbound()).run_holding(some).await?;
         }
-        Box::pin(self.run()).await
+        self.run().await
     }
 
     async fn run_holding(&mut self, jobs: &[JobLease]) -> Result<(Committed, Skipped), Error> {

@@ -203,7 +203,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
             }
         }
         for (index, delivery) in batch.iter().enumerate() {
-            keeping(&batch[index + 1..], self.alone(delivery, handler)).await;
+            keeping(&batch[index + 1..], Box::pin(self.alone(delivery, handler))).await;
         }
     }
 

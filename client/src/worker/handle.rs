@@ -161,7 +161,7 @@ impl<T> Handling<T> {
             needs_lease
         };
         let races = Races { count: races + 1, last: why };
-        match delivery.while_held(wait).await {
+        match delivery.while_held(Box::pin(wait)).await {
             Ok(false) => return Some(Again { races, ..self.message }),
             Ok(true) => self.reruns.release(delivery, races),
             Err(_) => self.lost(),

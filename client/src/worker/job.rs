@@ -55,7 +55,7 @@ impl<T> Job<T> {
         (Self { delivery, core, forgotten: Arc::default(), running }, Ending(ending))
     }
 
-    /// The handler has returned. An acknowledgement becomes a failure if it dropped a transaction of this job.
+    /// The handler has returned. If it dropped a transaction of this job, its acknowledgement is a failure.
     pub(super) fn checked(&self, handled: Handled) -> Handled {
         self.running.lock().take();
         match handled {

@@ -1,5 +1,4 @@
 import assert from 'node:assert/strict';
-import { randomUUID } from 'node:crypto';
 import type { TestContext } from 'node:test';
 import {
   ConfigError,
@@ -142,15 +141,15 @@ test('a local transaction commits in its partition, and must not be forgotten', 
 });
 
 test('a commit that is in transit is not reported as unknown', async (t) => {
-  const queue = (await connect(t)).queue(randomUUID());
+  const namespace = await (await cluster()).createNamespace();
+  const queue = (await connect(t, { namespace })).queue('full');
   await queue.create({ partitions: 2, shards: 1, maxLength: 1 });
   await queue.publish(0, { partition: 1 });
-  const hasty = await connect(t, { timeout: 3000 });
+  const hasty = await connect(t, { namespace, timeout: 3000 });
   const commit = hasty.transaction().publish(hasty.queue(queue.name), 1, { partition: 1 }).commit();
   await assert.rejects(commit, { reason: 'IN_TRANSIT', message: /^the request is committed/ });
   // Programs look for it as the cause of an unknown outcome.
   const isBoth = (error: Error) =>
     error instanceof OutcomeUnknownError && error.cause instanceof InTransitError;
   await assert.rejects(commit, isBoth);
-  await queue.delete();
 });

@@ -308,36 +308,32 @@ impl Service {
             let positions = placed.map_or(&[][..], |placed| &placed.positions);
             tracer.stored(context, traced, positions, since);
         }
-        if let Some(span) = done.transit
-            && Box::pin(self.has_arrived(context, span, arrival)).await?
-        {
-            done.transit = None;
-        }
+        done.transit = self.await_arrival(context, done.transit, arrival).await?;
         if buggify("node/transactions/lose_answer") {
             return Err(CommandError::Unknown);
         }
         Ok(done)
     }
 
-    async fn has_arrived(
+    /// Returns the span if its messages may not have arrived.
+    async fn await_arrival(
         &self,
         context: &Context,
-        span: Span,
+        span: Option<Span>,
         arrival: Arrival,
-    ) -> Result<bool, CommandError> {
-        match arrival {
-            Arrival::Required => {
-                return self.await_transit(context, Some(span), CALL_WAIT).await.map(|()| true);
-            }
-            Arrival::Skip => return Ok(false),
-            Arrival::UnlessBlocked => {}
+    ) -> Result<Option<Span>, CommandError> {
+        if span.is_none() || arrival == Arrival::Skip {
+            return Ok(span);
+        }
+        if arrival == Arrival::Required {
+            return self.await_transit(context, span, CALL_WAIT).await.map(|()| None);
         }
         let deadline = Instant::now() + CALL_WAIT;
         loop {
-            match self.await_transit(context, Some(span), BLOCKED_POLL).await {
-                Ok(()) => return Ok(true),
+            match self.await_transit(context, span, BLOCKED_POLL).await {
+                Ok(()) => return Ok(None),
                 Err(CommandError::InTransit(why)) if !is_blocked(&why) && Instant::now() < deadline => {}
-                Err(_) => return Ok(false),
+                Err(_) => return Ok(span),
             }
         }
     }

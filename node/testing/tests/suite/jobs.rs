@@ -25,7 +25,7 @@ async fn start(partitions: u32) -> (TestCluster, Client) {
 }
 
 async fn publish(client: &Client, message: Message<u32>) {
-    client.transaction().publish(&client.queue("q"), message).commit().await.unwrap();
+    client.transaction().publish(&client.queue::<u32>("q"), message).commit().await.unwrap();
 }
 
 /// Its handlers never return, and pass their jobs on, as to a thread that cannot be cancelled.
@@ -52,7 +52,7 @@ async fn transaction_of_a_job_commits_only_while_the_job_has_its_lease() {
         let job = next(&mut jobs).await;
         let steps = || {
             [
-                job.transaction().publish(&client.queue("next"), 1),
+                job.transaction().publish(&client.queue::<u32>("next"), 1),
                 job.transaction().put("shared", "1"),
                 job.local().transaction().put("local", "1"),
             ]

@@ -23,7 +23,11 @@ async fn assert_arrive_in_order(client: &Client) {
     let mut consumer = client.queue::<u32>("next").consumer().attach().await.unwrap();
     assert_eq!(client.queues().stat_with_transit("next", "").await.unwrap().1, u64::from(STEPS));
     let QueueInfo { settings, revision, .. } = client.queues().show("next").await.unwrap();
-    client.queues().update("next", &QueueSettings { max_length: None, ..settings }, revision).await.unwrap();
+    client
+        .queues()
+        .update("next", &QueueSettings { max_length: Some(1000), ..settings }, revision)
+        .await
+        .unwrap();
     for n in std::iter::once(u32::MAX).chain(0..STEPS) {
         let delivery = next(&mut consumer).await;
         assert_eq!(delivery.value, n);
@@ -49,7 +53,8 @@ async fn explicit_commit_of_a_step_does_not_wait_for_a_full_partition() {
         for _ in 0..STEPS {
             let delivery = next(&mut consumer).await;
             let step = client.local_to(&delivery).transaction().ack(&delivery).put("done", "1");
-            let done = step.publish(&client.queue("next"), onward(delivery.value)).commit().await.unwrap();
+            let done =
+                step.publish(&client.queue::<u32>("next"), onward(delivery.value)).commit().await.unwrap();
             assert_eq!((done.versions.len(), done.receipts().count()), (1, 1));
         }
     })
@@ -61,7 +66,7 @@ async fn explicit_commit_of_a_step_does_not_wait_for_a_full_partition() {
 async fn transaction_without_a_lease_waits_and_then_reports_that_it_is_committed() {
     let (_cluster, client) = blocked().await;
     let hasty = client.with_timeout(Duration::from_secs(3));
-    let plain = hasty.transaction().publish(&client.queue("next"), onward(0));
+    let plain = hasty.transaction().publish(&client.queue::<u32>("next"), onward(0));
     let error = plain.commit().await.unwrap_err();
     assert!(error.is_committed() && !error.retryable(), "{error:?}");
     assert!(error.to_string().starts_with("the request is committed"), "{error}");
@@ -75,7 +80,7 @@ async fn transaction_without_a_lease_waits_and_then_reports_that_it_is_committed
 #[tokio::test]
 async fn waiting_transaction_does_not_hold_up_the_later_ones_of_its_client() {
     let (_cluster, client) = blocked().await;
-    let waiting = client.transaction().publish(&client.queue("next"), onward(0)).commit();
+    let waiting = client.transaction().publish(&client.queue::<u32>("next"), onward(0)).commit();
     // More than a session may have between its oldest open transaction and its newest.
     let later = async {
         for _ in 0..42 {
