@@ -3,8 +3,8 @@
 set -euo pipefail
 
 case ${1:-} in
-test) tier="not full" ;;
-full) tier=full ;;
+test) tier=(--slice) ;;
+full) tier=() ;;
 *)
     echo "usage: $0 test|full [PYTEST ARGUMENTS...]" >&2
     exit 2
@@ -26,4 +26,4 @@ done
 "$root/client/typescript/check.sh" prepare
 cd "$root/tests/conformance"
 # A broken client can make every scenario wait for its deadline.
-exec "$root/target/python/venv/bin/python" -m pytest --quiet --maxfail 5 -m "$tier" "${@:2}"
+exec "$root/target/python/venv/bin/python" -m pytest --quiet --maxfail 5 "${tier[@]}" "${@:2}"

@@ -5,22 +5,18 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from harness.cluster import Node, running
-from harness.common import until
-from harness.driver import ClientError, ack, fails, messages, publish
-from harness.queue import Queue
+from harness.cluster import Node
+from harness.common import b64, until
+from harness.driver import ClientError, ack, fails, lease, messages, publish
+from harness.entries import Needs, everywhere
+
+pytestmark = pytest.mark.cluster("faults")
 
 
-@pytest.fixture(scope="module")
-def nodes():
-    with running(3) as cluster:
-        yield cluster
-
-
-@pytest.fixture
-def cluster(nodes):
-    nodes.heal()
-    return nodes
+def ordered(layout, **options):
+    """Order `total`, or where that is refused, its equivalent for messages with one key."""
+    order = {"order": "key", "per_key_inflight": 16} if layout.partitions else {"order": "total"}
+    return layout.queue(**order, **options)
 
 
 def is_confirmed(answer):
@@ -35,25 +31,29 @@ def is_confirmed(answer):
 
 
 @pytest.mark.parametrize("fault", [Node.kill, pytest.param(Node.pause, marks=pytest.mark.full)])
-def test_calls_whose_responses_are_lost_apply_once(cluster, start, language, fault):
+@everywhere(quota=Needs("commit"))
+def test_calls_whose_responses_are_lost_apply_once(layout, start, language, fault):
     producer, committer, consumer = clients = [start(language) for _ in range(3)]
-    published, committed, consumed = Queue(cluster), Queue(cluster), Queue(cluster, order="total").fill(3)
+    published = layout.queue()
+    committed = layout.queue(beside=published)
+    consumed = ordered(layout, beside=published).fill(3, key="a")
     producer.producer(published)
     committer.commit(publish(committed, 1))
     consumer.consumer(consumed)
     first, held = consumer.next(), consumer.next()
 
     # The followers find these entries when they resume, and commit them without the leader.
-    with cluster.without_quorum() as leader:
-        producer.begin("publish", queue=published.name, messages=messages(range(1, 101)))
+    with layout.without_quorum(published) as leader:
+        producer.begin("publish", queue=published.name, messages=published.messages(range(1, 101)))
         committer.begin("commit", steps=[publish(committed, 2)])
-        consumer.begin("settle", token=first["token"], outcome="ack")
+        consumer.begin("settle", **lease(first), outcome="ack")
         time.sleep(0.3)
         assert all(client.answers.empty() for client in clients), "answered without a majority"
         fault(leader)
 
-    assert [it["position"] for it in producer.answer()] == published.values() == list(range(1, 101))
-    assert committer.answer()["positions"] == [2]
+    assert [it["position"] for it in producer.answer()] == published.relayed(range(1, 101))
+    assert published.values() == list(range(1, 101))
+    assert committer.answer()["positions"] == committed.relayed([2])
     assert committed.values() == [1, 2]
     is_confirmed(consumer.answer)
     consumed.has(acknowledged=1)
@@ -64,9 +64,10 @@ def test_calls_whose_responses_are_lost_apply_once(cluster, start, language, fau
 
 @pytest.mark.full
 @pytest.mark.parametrize("fault", [Node.kill, Node.pause])
-def test_a_pipeline_keeps_its_order_while_leaders_fail(cluster, start, language, fault):
+@everywhere(quota=Needs("publish", "commit"))
+def test_a_pipeline_keeps_its_order_while_leaders_fail(layout, start, language, fault):
     producer, mover, consumer = (start(language) for _ in range(3))
-    source, target = Queue(cluster, order="total"), Queue(cluster, order="total")
+    source, target = ordered(layout), ordered(layout)
     mover.consumer(source)
     consumer.consumer(target)
     sent, received, stop = [], [], threading.Event()
@@ -75,20 +76,21 @@ def test_a_pipeline_keeps_its_order_while_leaders_fail(cluster, start, language,
         while not stop.wait(0.01):
             if len(sent) - len(received) < 50:
                 batch = list(range(len(sent) + 1, len(sent) + 6))
-                assert [it["position"] for it in producer.publish_many(source, messages(batch))] == batch
+                receipts = producer.publish_many(source, messages(batch, key=b64("a")))
+                assert [it["position"] for it in receipts] == batch
                 sent.extend(batch)
-        producer.publish(source, "end")
+        producer.publish(source, "end", key=b64("a"))
 
     def move():
         value = None
         while value != "end":
             delivery = mover.next()
-            mover.commit(ack(delivery), publish(target, value := delivery["value"]))
+            mover.commit(ack(delivery), publish(target, value := delivery["value"], key="a"))
 
     def consume():
         while received[-1:] != ["end"]:
             delivery = consumer.next()
-            consumer.begin("settle", token=delivery["token"], outcome="ack")
+            consumer.begin("settle", **lease(delivery), outcome="ack")
             is_confirmed(consumer.answer)
             received.append(delivery["value"])
 
@@ -101,9 +103,9 @@ def test_a_pipeline_keeps_its_order_while_leaders_fail(cluster, start, language,
         try:
             for _ in range(2):
                 progress()
-                fault(cluster.leader())
+                fault(layout.leader(source))
                 progress()
-                cluster.heal()
+                layout.cluster.heal()
         finally:
             stop.set()
     for stage in stages:
@@ -114,30 +116,32 @@ def test_a_pipeline_keeps_its_order_while_leaders_fail(cluster, start, language,
 
 
 @pytest.mark.full
-def test_without_a_quorum_errors_tell_what_may_have_happened(cluster, start, language):
+@everywhere(quota=Needs("commit"))
+def test_without_a_quorum_errors_tell_what_may_have_happened(layout, start, language):
     producer, committer, consumer, reader = (start(language, timeout_ms=4000) for _ in range(4))
-    published, committed, consumed = Queue(cluster), Queue(cluster), Queue(cluster).fill(1)
+    published, committed, consumed = layout.queue(), layout.queue(), layout.queue().fill(1)
     producer.producer(published)
     committer.commit(publish(committed, 1))
     consumer.consumer(consumed)
     delivery = consumer.next()
-    reader.call("stats", queue=published.name)
+    reader.call("get", key=published.name)
 
-    with cluster.without_quorum():
-        producer.begin("publish", queue=published.name, messages=messages([1]))
+    with layout.without_quorum(published):
+        producer.begin("publish", queue=published.name, messages=published.messages([1]))
         committer.begin("commit", steps=[publish(committed, 2)])
-        consumer.begin("settle", token=delivery["token"], outcome="ack")
+        consumer.begin("settle", **lease(delivery), outcome="ack")
         with fails("NO_LEADER", "TIMEOUT"):
-            reader.call("stats", queue=published.name)
+            reader.call("get", key=published.name)
         errors = [producer.answer()[0]["error"]]
         for client in (committer, consumer):
             with fails("OUTCOME_UNKNOWN", "NO_LEADER") as error:
                 client.answer()
             errors.append(error)
 
-    cluster.heal()
+    layout.cluster.heal()
     last_seq = producer.producer(published)
     committer.commit(publish(committed, 3))
+    layout.await_arrivals()
     effects = [len(published.values()), committed.values().count(2), consumed.stats()["acknowledged"]]
     assert last_seq == effects[0]
     allowed = [("NO_LEADER", True, 0), ("OUTCOME_UNKNOWN", False, 0), ("OUTCOME_UNKNOWN", False, 1)]
@@ -146,16 +150,16 @@ def test_without_a_quorum_errors_tell_what_may_have_happened(cluster, start, lan
 
 
 @pytest.mark.full
-def test_confirmed_work_survives_a_crash_of_all_nodes(cluster, start, language):
-    queue = Queue(cluster)
-    follower = next(node for node in cluster.nodes if node is not cluster.leader())
+@everywhere(quota=Needs("publish"))
+def test_confirmed_work_survives_a_crash_of_all_nodes(layout, start, language):
+    queue = layout.queue()
+    follower = next(node for node in layout.cluster.nodes if node is not layout.leader(queue))
     client = start(language, endpoints=[f"http://{follower.client}"])
     client.publish_many(queue, messages([1, 2]))
     client.consumer(queue)
     client.settle(client.next())
-    for node in cluster.nodes:
-        node.kill()
-    cluster.heal()
+    with layout.stopped():
+        pass
     queue.has(acknowledged=1, length=1)
     assert client.publish(queue, 3)["position"] == 3
     assert queue.values() == [1, 2, 3]

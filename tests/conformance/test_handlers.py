@@ -1,13 +1,15 @@
 """Each row of the table "Handler results" in docs/semantics.md."""
 
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
-from harness.cluster import Cluster, running
 from harness.common import HOUR_MS, pick
 from harness.driver import Driver, publish, put, require
+from harness.entries import Needs, everywhere
+from harness.layout import Layout
 from harness.queue import Queue
 
 SEMANTICS = Path(__file__).parents[2] / "docs/semantics.md"
@@ -18,9 +20,11 @@ row = pytest.mark.row
 not_in_rust = pytest.mark.without("rust", reason="Rust's types rule it out")
 
 
-def working(cluster: Cluster, client: Driver, count: int = 1, **options: Any) -> Queue:
+def working(
+    layout: Layout, client: Driver, count: int = 1, beside: Queue | None = None, **options: Any
+) -> Queue:
     """A queue whose messages have their positions as ids. One counted attempt parks a message."""
-    queue = Queue(cluster, max_attempts=1).keep_statuses()
+    queue = layout.queue(beside, max_attempts=1).keep_statuses()
     queue.add(*({"json": number, "id": str(number)} for number in range(1, count + 1)))
     client.worker(queue, concurrency=1, **options)
     return queue
@@ -33,8 +37,9 @@ def failure(queue: Queue, id: int = 1) -> dict[str, Any]:
     return only
 
 
-def full_queue(cluster: Cluster) -> Queue:
-    return Queue(cluster, max_length=1).fill(1)
+def full_queue(layout: Layout) -> Queue:
+    """Only a step in its partition meets its limit. One from another partition waits in transit."""
+    return layout.queue(max_length=1).fill(1)
 
 
 def test_every_row_has_a_scenario() -> None:
@@ -53,8 +58,9 @@ def test_every_row_has_a_scenario() -> None:
 
 
 @row("returns nothing")
-def test_returning_nothing_acknowledges(cluster: Cluster, client: Driver) -> None:
-    queue = working(cluster, client)
+@everywhere
+def test_returning_nothing_acknowledges(layout: Layout, client: Driver) -> None:
+    queue = working(layout, client)
     client.finish(client.job())
     queue.reaches(acknowledged=1, failed=0)
     assert queue.status(1)["outcome"] == "acknowledged"
@@ -62,20 +68,22 @@ def test_returning_nothing_acknowledges(cluster: Cluster, client: Driver) -> Non
 
 
 @row("returns a transaction")
-def test_a_transaction_commits_with_the_acknowledgement_or_fails(cluster: Cluster, client: Driver) -> None:
-    source, target, deleted = working(cluster, client, 2), Queue(cluster), Queue(cluster)
-    deleted.http("DELETE", "")
+@everywhere(quota=Needs("finish"))
+def test_a_transaction_commits_with_the_acknowledgement_or_fails(layout: Layout, client: Driver) -> None:
+    target, missing = layout.queue(), publish(layout.queue(), 2) | {"queue": "missing"}
+    source = working(layout, client, 2)
     client.finish(client.job(), "commit", steps=[publish(target, 1), put(source.name, "done")])
-    client.finish(client.job(), "commit", steps=[publish(target, 2), publish(deleted, 2)])
+    client.finish(client.job(), "commit", steps=[publish(target, 2), missing])
     source.reaches(acknowledged=1, parked=1)
     assert target.values() == [1]
-    assert cluster.entries(source.name)[source.name]["value"] == "done"
-    assert deleted.name in failure(source, 2)["reason"]
+    assert source.entries()[source.name]["value"] == "done"
+    assert "missing" in failure(source, 2)["reason"]
 
 
 @row("returns `job.result(value)`")
-def test_results_and_progress_are_visible_over_http(cluster: Cluster, client: Driver) -> None:
-    queue = working(cluster, client, 3)
+@everywhere(quota=Needs("finish"))
+def test_results_and_progress_are_visible_over_http(layout: Layout, client: Driver) -> None:
+    queue = working(layout, client, 3)
     client.finish(client.job(), "result", value={"pages": 12}, progress=0.5)
     client.finish(client.job(), "snooze", after_ms=HOUR_MS, progress={"page": 3})
     client.finish(client.job(), "result", value="x" * 65536)
@@ -86,18 +94,20 @@ def test_results_and_progress_are_visible_over_http(cluster: Cluster, client: Dr
 
 
 @row("returns an outcome")
-def test_a_returned_outcome_settles(cluster: Cluster, client: Driver) -> None:
-    check_outcomes(cluster, client)
+@everywhere
+def test_a_returned_outcome_settles(layout: Layout, client: Driver) -> None:
+    check_outcomes(layout, client)
 
 
 @row("returns an outcome")
 @not_in_rust
-def test_a_thrown_outcome_settles(cluster: Cluster, client: Driver) -> None:
-    check_outcomes(cluster, client, throw=True)
+@everywhere
+def test_a_thrown_outcome_settles(layout: Layout, client: Driver) -> None:
+    check_outcomes(layout, client, throw=True)
 
 
-def check_outcomes(cluster: Cluster, client: Driver, **how: bool) -> None:
-    queue = Queue(cluster).fill(3)
+def check_outcomes(layout: Layout, client: Driver, **how: bool) -> None:
+    queue = layout.queue().fill(3)
     client.worker(queue, concurrency=1)
     client.finish(client.job(), "retry", after_ms=HOUR_MS, reason="busy", **how)
     client.finish(client.job(), "snooze", after_ms=HOUR_MS, **how)
@@ -111,8 +121,9 @@ def check_outcomes(cluster: Cluster, client: Driver, **how: bool) -> None:
 @row("returns a list")
 @not_in_rust
 @pytest.mark.parametrize("batch", [False, True])
-def test_a_list_with_errors_or_outcomes_fails(cluster: Cluster, client: Driver, batch: bool) -> None:
-    queue = working(cluster, client, 2, batch=batch)
+@everywhere
+def test_a_list_with_errors_or_outcomes_fails(layout: Layout, client: Driver, batch: bool) -> None:
+    queue = working(layout, client, 2, batch=batch)
     for kind in ("errors", "outcomes"):
         client.finish(client.job(), "return_odd", kind=kind)
     queue.reaches(parked=2)
@@ -122,9 +133,10 @@ def test_a_list_with_errors_or_outcomes_fails(cluster: Cluster, client: Driver, 
 
 @row("returns any other value")
 @not_in_rust
-def test_another_value_becomes_the_result_if_it_can(cluster: Cluster, client: Driver) -> None:
+@everywhere(quota=Needs("finish"))
+def test_another_value_becomes_the_result_if_it_can(layout: Layout, client: Driver) -> None:
     results = [{"kind": "park", "pages": 12}, False, 0, "", []]
-    queue = working(cluster, client, len(results) + 2).add({"json": "no id"})
+    queue = working(layout, client, len(results) + 2).add({"json": "no id"})
     for value in [*results, "x" * 65536]:
         client.finish(client.job(), "return", value=value)
     client.finish(client.job(), "return_odd", kind="nan")
@@ -133,15 +145,16 @@ def test_another_value_becomes_the_result_if_it_can(cluster: Cluster, client: Dr
     stored = [queue.status(id).get("result") for id in range(1, len(results) + 3)]
     assert repr(stored) == repr([*results, None, None])  # as False == 0
 
-    batched = working(cluster, client, batch=True)
+    batched = working(layout, client, batch=True)
     client.finish(client.job(), "return", value=1)
     batched.reaches(acknowledged=1, failed=0)
     assert "result" not in batched.status(1)
 
 
 @row("returns an error, raises")
-def test_a_failure_keeps_its_type_and_stack_trace(cluster: Cluster, client: Driver) -> None:
-    queue = working(cluster, client)
+@everywhere
+def test_a_failure_keeps_its_type_and_stack_trace(layout: Layout, client: Driver) -> None:
+    queue = working(layout, client)
     client.finish(client.job(), "fail", reason="no stock", cause="bad count")
     queue.reaches(parked=1)
     stored = failure(queue)
@@ -155,8 +168,9 @@ def test_a_failure_keeps_its_type_and_stack_trace(cluster: Cluster, client: Driv
 
 @row("returns an error, raises")
 @not_in_rust
-def test_a_returned_error_function_or_class_fails(cluster: Cluster, client: Driver) -> None:
-    queue = working(cluster, client, 3)
+@everywhere
+def test_a_returned_error_function_or_class_fails(layout: Layout, client: Driver) -> None:
+    queue = working(layout, client, 3)
     for kind in ("error", "function", "class"):
         client.finish(client.job(), "return_odd", kind=kind)
     queue.reaches(parked=3)
@@ -165,8 +179,9 @@ def test_a_returned_error_function_or_class_fails(cluster: Cluster, client: Driv
 
 
 @row("returns an error, raises")
-def test_a_crash_fails_the_message_and_not_the_worker(cluster: Cluster, client: Driver) -> None:
-    queue = working(cluster, client, 2)
+@everywhere
+def test_a_crash_fails_the_message_and_not_the_worker(layout: Layout, client: Driver) -> None:
+    queue = working(layout, client, 2)
     client.finish(client.job(), "crash", reason="giving up")
     client.finish(client.job())
     queue.reaches(parked=1, acknowledged=1)
@@ -174,16 +189,18 @@ def test_a_crash_fails_the_message_and_not_the_worker(cluster: Cluster, client: 
 
 
 @row("returns an error, raises")
-def test_a_handler_that_times_out_fails(cluster: Cluster, client: Driver) -> None:
-    queue = working(cluster, client, timeout_ms=300)
+@everywhere
+def test_a_handler_that_times_out_fails(layout: Layout, client: Driver) -> None:
+    queue = working(layout, client, timeout_ms=300)
     assert client.job()["token"] == client.take(client.cancelled)
     queue.reaches(parked=1)
     assert "took longer than" in failure(queue)["reason"]
 
 
 @row("would be acknowledged, but leaves")
-def test_a_forgotten_transaction_fails(cluster: Cluster, client: Driver) -> None:
-    source, target = working(cluster, client, 5), Queue(cluster)
+@everywhere
+def test_a_forgotten_transaction_fails(layout: Layout, client: Driver) -> None:
+    source, target = working(layout, client, 5), layout.queue()
     for outcome in ("forget", "abandon", "commit_inside"):
         client.finish(client.job(), outcome, steps=[publish(target, outcome)])
     client.finish(client.job(), "forget", steps=[])
@@ -193,20 +210,21 @@ def test_a_forgotten_transaction_fails(cluster: Cluster, client: Driver) -> None
     assert target.values() == ["commit_inside"]
 
 
-def lose_a_race(cluster: Cluster, client: Driver, key: str, outcome: str = "commit") -> dict[str, Any]:
-    job = client.job()
-    cluster.transact(put=[{"key": key, "value": "theirs"}])
+def lose_a_race(client: Driver, queue: Queue, outcome: str = "commit") -> dict[str, Any]:
+    job, key = client.job(), queue.name
+    queue.transact(put=[{"key": key, "value": "theirs"}])
     return client.finish(job, outcome, steps=[require(key, 0), put(key, "ours")])
 
 
 @row("meets a *conflict*")
 @pytest.mark.parametrize("outcome", COMMITS)
-def test_a_conflict_fails_only_if_nothing_changed(cluster: Cluster, client: Driver, outcome: str) -> None:
-    source, target = working(cluster, client, 2), Queue(cluster)
+@everywhere
+def test_a_conflict_fails_only_if_nothing_changed(layout: Layout, client: Driver, outcome: str) -> None:
+    source, target = working(layout, client, 2), layout.queue()
     key = source.name
     for _ in range(3):
-        assert pick(lose_a_race(cluster, client, key, outcome), "position", "attempt") == (1, 1)
-    steps = [require(key, cluster.entries(key)[key]["version"]), publish(target, 1)]
+        assert pick(lose_a_race(client, source, outcome), "position", "attempt") == (1, 1)
+    steps = [require(key, source.entries()[key]["version"]), publish(target, 1)]
     assert client.finish(client.job(), outcome, steps=steps)["position"] == 1
     source.reaches(acknowledged=1, failed=0)
 
@@ -218,39 +236,43 @@ def test_a_conflict_fails_only_if_nothing_changed(cluster: Cluster, client: Driv
 
 
 @row("meets a *conflict*")
-def test_on_conflict_retry_fails_the_first_conflict(cluster: Cluster, client: Driver) -> None:
-    queue = working(cluster, client, len(COMMITS), on_conflict="retry")
+@everywhere
+def test_on_conflict_retry_fails_the_first_conflict(layout: Layout, client: Driver) -> None:
+    queue = working(layout, client, len(COMMITS), on_conflict="retry")
     for id, outcome in enumerate(COMMITS, 1):
-        lose_a_race(cluster, client, queue.name, outcome)
+        lose_a_race(client, queue, outcome)
         queue.reaches(parked=id)
         assert queue.name in failure(queue, id)["reason"]
 
 
 @row("meets a *conflict*")
 @pytest.mark.full
-def test_a_message_is_postponed_after_20_reruns(cluster: Cluster, client: Driver) -> None:
-    queue = working(cluster, client)
-    [token] = {lose_a_race(cluster, client, queue.name)["token"] for _ in range(21)}
+@everywhere
+def test_a_message_is_postponed_after_20_reruns(layout: Layout, client: Driver) -> None:
+    queue = working(layout, client)
+    [token] = {lose_a_race(client, queue)["token"] for _ in range(21)}
     assert client.finish(client.job())["token"] > token
     queue.reaches(acknowledged=1, failed=0)
 
 
 @row("meets *backpressure*")
-def test_a_full_queue_costs_no_attempt(cluster: Cluster, client: Driver) -> None:
-    target = full_queue(cluster)
-    check_backpressure(cluster, client, target, [])
+@everywhere
+def test_a_full_queue_costs_no_attempt(layout: Layout, client: Driver) -> None:
+    target = full_queue(layout)
+    check_backpressure(layout, client, target, [])
 
 
 @row("meets *backpressure*")
 @pytest.mark.full
-def test_an_unmet_length_costs_no_attempt(cluster: Cluster, client: Driver) -> None:
-    target = Queue(cluster).fill(1)
+@everywhere
+def test_an_unmet_length_costs_no_attempt(layout: Layout, client: Driver) -> None:
+    target = layout.queue().fill(1)
     short = {"op": "require_length_below", "queue": target.name, "length": 1}
-    check_backpressure(cluster, client, target, [short])
+    check_backpressure(layout, client, target, [short])
 
 
-def check_backpressure(cluster: Cluster, client: Driver, target: Queue, guards: list[object]) -> None:
-    source, steps = working(cluster, client), [*guards, publish(target, "next")]
+def check_backpressure(layout: Layout, client: Driver, target: Queue, guards: list[object]) -> None:
+    source, steps = working(layout, client, beside=target), [*guards, publish(target, "next")]
     job, begun = client.job(), time.monotonic()
     client.finish(job, "commit_inside", steps=steps)
     job = client.job()
@@ -260,7 +282,7 @@ def check_backpressure(cluster: Cluster, client: Driver, target: Queue, guards: 
     time.sleep(0.3)  # several commits are refused
     assert source.progress(1) == ("leased", 1, [])
     target.has(published=1)
-    target.http("POST", "/purge")
+    target.local("POST", "/purge")
     source.reaches(acknowledged=1, failed=0)
     assert client.jobs.empty(), "the handler ran again"
     assert target.values()[-1] == "next"
@@ -270,34 +292,34 @@ def check_backpressure(cluster: Cluster, client: Driver, target: Queue, guards: 
 @row("finds no leader")
 @pytest.mark.full
 @pytest.mark.parametrize("outcome", COMMITS)
+@everywhere
 def test_a_missing_leader_costs_no_attempt(
-    language: str, outcome: str, request: pytest.FixtureRequest
+    layout: Layout, start: Callable[..., Driver], language: str, outcome: str
 ) -> None:
-    with running(1) as cluster:
-        client = Driver(language, cluster, timeout_ms=1500)
-        request.addfinalizer(client.kill)
-        source, target = working(cluster, client), Queue(cluster)
-        job = client.job()
-        cluster.nodes[0].kill()
+    client, target = start(language, timeout_ms=1500), layout.queue()
+    source = working(layout, client)
+    job = client.job()
+    with layout.stopped():
         time.sleep(0.3)  # a commit on a connection that still seems open has an unknown outcome
         for _ in range(2):  # unlike a conflict, it may repeat
             client.finish(job, outcome, steps=[publish(target, "lost")])
             assert client.job() == job
-        cluster.heal()
-        client.finish(job, "commit", steps=[publish(target, "kept")])
-        source.reaches(acknowledged=1, failed=0)
-        assert target.values() == ["kept"]
+    client.finish(job, "commit", steps=[publish(target, "kept")])
+    source.reaches(acknowledged=1, failed=0)
+    target.reaches(published=1)
+    assert target.values() == ["kept"]
 
 
 @row("loses its lease")
-def test_a_handler_is_told_of_a_lost_lease_or_a_cancellation(cluster: Cluster, client: Driver) -> None:
-    queue = working(cluster, client)
+@everywhere
+def test_a_handler_is_told_of_a_lost_lease_or_a_cancellation(layout: Layout, client: Driver) -> None:
+    queue = working(layout, client)
     lost = client.job()
     queue.revoke()
     assert client.take(client.cancelled) == lost["token"]
     again = client.job()
     queue.has(leased=1)
-    queue.http("DELETE", "/ids/1")
+    queue.local("DELETE", "/ids/1")
     assert client.take(client.cancelled) == again["token"]
     client.close()
     assert queue.status(1)["outcome"] == "cancelled"
@@ -305,11 +327,13 @@ def test_a_handler_is_told_of_a_lost_lease_or_a_cancellation(cluster: Cluster, c
 
 
 @row("loses its lease")
-def test_a_cancelled_handler_cannot_commit(cluster: Cluster, client: Driver) -> None:
-    source, target = working(cluster, client, 2), full_queue(cluster)
+@everywhere(quota=Needs("finish"))
+def test_a_cancelled_handler_cannot_commit(layout: Layout, client: Driver) -> None:
+    target = full_queue(layout)
+    source = working(layout, client, 2, beside=target)
     client.finish(client.job(), "commit", steps=[publish(target, "cancelled")])  # it waits for room
-    source.http("DELETE", "/ids/1")
-    target.http("POST", "/purge")
+    source.local("DELETE", "/ids/1")
+    target.local("POST", "/purge")
     client.finish(client.job())
     client.close()
     source.has(acknowledged=1, failed=0)

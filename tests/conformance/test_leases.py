@@ -2,11 +2,12 @@
 
 from harness.common import HOUR_MS
 from harness.driver import ack, fails
-from harness.queue import Queue
+from harness.entries import everywhere
 
 
-def test_a_settle_has_taken_effect_when_it_returns(cluster, client):
-    queue = Queue(cluster).fill(4)
+@everywhere
+def test_a_settle_has_taken_effect_when_it_returns(layout, client):
+    queue = layout.queue().fill(4)
     client.consumer(queue)
     client.settle(client.next())
     queue.has(acknowledged=1)
@@ -18,8 +19,9 @@ def test_a_settle_has_taken_effect_when_it_returns(cluster, client):
     assert queue.progress(4) == ("parked", 1, ["ungültig"])
 
 
-def test_a_second_settle_fails(cluster, client):
-    queue = Queue(cluster).fill(3)
+@everywhere
+def test_a_second_settle_fails(layout, client):
+    queue = layout.queue().fill(3)
     client.consumer(queue)
     acknowledged, parked, committed = (client.next() for _ in range(3))
     client.settle(acknowledged)
@@ -31,8 +33,9 @@ def test_a_second_settle_fails(cluster, client):
     queue.has(acknowledged=2, parked=1)
 
 
-def test_a_late_settle_fails(cluster, client):
-    queue = Queue(cluster).fill(1)
+@everywhere
+def test_a_late_settle_fails(layout, client):
+    queue = layout.queue().fill(1)
     client.consumer(queue)
     late = client.next()
     client.extend(late, 100)
@@ -47,23 +50,25 @@ def test_a_late_settle_fails(cluster, client):
     queue.has(leased=0, acknowledged=1)
 
 
-def test_prefetch_bounds_what_a_consumer_holds(cluster, client):
-    queue = Queue(cluster).fill(10)
-    client.consumer(queue, prefetch=3)
+@everywhere
+def test_prefetch_bounds_what_a_consumer_holds(layout, client):
+    queue = layout.queue().fill(10)
+    client.consumer(queue, prefetch=queue.credit_for(3))
     held = [client.next() for _ in range(3)]
     assert client.is_idle()
     queue.has(leased=3, ready=7)
-    others = queue.http("POST", "/receive", {"count": 2})["messages"]
+    others = queue.local("POST", "/receive", {"count": 2})["messages"]
     assert [it["position"] for it in held + others] == [1, 2, 3, 4, 5]
     client.settle(held[0])
     assert client.next()["position"] == 6  # the wait that timed out has not taken it
     queue.has(leased=5, ready=4)
 
 
-def test_subscriptions_are_independent(cluster, client):
-    queue = Queue(cluster).fill(1)
+@everywhere
+def test_subscriptions_are_independent(layout, client):
+    queue = layout.queue().fill(1)
     queue.http("PUT", "/subscriptions/audit", {"start": "earliest"})
     client.consumer(queue, subscription="audit")
     client.settle(client.next())
-    assert queue.http("GET", "/subscriptions/audit")["stats"]["acknowledged"] == 1
+    assert queue.stats("audit")["acknowledged"] == 1
     queue.has(ready=1)

@@ -7,7 +7,7 @@ import random
 import pytest
 from harness.common import HOUR_MS, PATIENCE, b64, pick
 from harness.driver import LANGUAGES, fails, messages
-from harness.queue import Queue
+from harness.entries import Needs, everywhere
 
 TEXT = '\ufeffGrüße, 世界 🦀\0\r\n"\\'
 BINARY = b64(bytes(range(256)))
@@ -43,9 +43,11 @@ def value_of(stored, codec):
     return json.loads(stored["body"]) if codec == "json" else stored["body"]
 
 
-def test_bodies_are_stored_and_delivered_unchanged(cluster, client):
+@everywhere(quota=Needs("publish"))
+def test_bodies_are_stored_and_delivered_unchanged(layout, client):
+    queues = {codec: layout.queue() for codec in VALUES}
     for codec, values in VALUES.items():
-        queue = Queue(cluster)
+        queue = queues[codec]
         client.publish_many(queue, messages(values), codec)
         assert [value_of(it, codec) for it in queue.stored()] == values
         assert {it.get("content_type", "") for it in queue.stored()} == {CONTENT_TYPES[codec]}
@@ -53,8 +55,9 @@ def test_bodies_are_stored_and_delivered_unchanged(cluster, client):
         assert [client.next()["value"] for _ in values] == values
 
 
-def test_metadata_is_stored_and_delivered_unchanged(cluster, client):
-    queue = Queue(cluster, priorities=True)
+@everywhere(quota=Needs("publish"))
+def test_metadata_is_stored_and_delivered_unchanged(layout, client):
+    queue = layout.queue(priorities=True)
     client.publish(queue, 1, **METADATA, ttl_ms=HOUR_MS)
     client.publish(queue, 2, delay_ms=HOUR_MS)
     first, second = queue.stored()
@@ -66,8 +69,9 @@ def test_metadata_is_stored_and_delivered_unchanged(cluster, client):
 
 
 @pytest.mark.parametrize("mib", [1, pytest.param(16, marks=pytest.mark.full)])
-def test_a_big_body_arrives_whole(cluster, client, mib):
-    queue, body = Queue(cluster), b64(random.Random(mib).randbytes(mib << 20))
+@everywhere(quota=Needs("publish"))
+def test_a_big_body_arrives_whole(layout, client, mib):
+    queue, body = layout.queue(), b64(random.Random(mib).randbytes(mib << 20))
     client.publish(queue, body, "bytes")
     client.consumer(queue, codec="bytes")
     # Booleans, because a diff of this size takes minutes.
@@ -75,45 +79,52 @@ def test_a_big_body_arrives_whole(cluster, client, mib):
 
 
 @pytest.mark.full
-def test_a_body_over_the_limit_is_rejected(cluster, client):
-    queue = Queue(cluster)
+@everywhere(quota=Needs("publish"))
+def test_a_body_over_the_limit_is_rejected(layout, client):
+    queue = layout.queue()
     with fails("INVALID"):
         client.publish(queue, "x" * ((16 << 20) + 1), "text")
     client.publish(queue, "1", "text")
     assert queue.values() == [1]
 
 
-def test_a_consumer_can_settle_what_it_cannot_decode(cluster, client):
-    queue = Queue(cluster).add(*UNDECODABLE, *DECODABLE)
+@everywhere
+def test_a_consumer_can_settle_what_it_cannot_decode(layout, client):
+    queue = layout.queue().add(*UNDECODABLE, *DECODABLE)
     client.consumer(queue)
     assert [client.next().get("undecodable") for _ in UNDECODABLE] == [1, 2, 3, 4]
     assert [client.next()["value"] for _ in DECODABLE] == [1, 2, 3]
     queue.has(parked=4, leased=3)
 
 
-def test_a_worker_parks_what_it_cannot_decode(cluster, client):
-    queue = Queue(cluster).add(*UNDECODABLE, *DECODABLE)
+@everywhere
+def test_a_worker_parks_what_it_cannot_decode(layout, client):
+    queue = layout.queue().add(*UNDECODABLE, *DECODABLE)
     client.worker(queue, concurrency=1)
     assert [client.finish(client.job())["value"] for _ in DECODABLE] == [1, 2, 3]
     queue.reaches(parked=4, acknowledged=3)
 
 
-def test_messages_cross_between_all_languages(cluster, start):
+@everywhere(quota=Needs("publish"))
+def test_messages_cross_between_all_languages(layout, start):
     clients = [start(language) for language in LANGUAGES]
+    queues = {codec: layout.queue(priorities=True) for codec in VALUES}
+    for queue, client in itertools.product(queues.values(), clients):
+        queue.http("PUT", f"/subscriptions/{client.name}", {})
     for codec, values in VALUES.items():
-        queue = Queue(cluster, priorities=True)
+        queue = queues[codec]
         for client in clients:
             client.publish(queue, values[0], codec, **METADATA | {"id": client.name})
         for client in clients:
-            queue.http("PUT", f"/subscriptions/{client.name}", {"start": "earliest"})
             client.consumer(queue, codec=codec, subscription=client.name)
             for sender in clients:
                 sent = METADATA | {"id": sender.name, "value": values[0]}
                 assert pick(client.next(), *sent) == tuple(sent.values()), f"{sender.name} to {client.name}"
 
 
-def test_requests_cross_between_all_languages(cluster, start):
-    queues = {start(language): Queue(cluster) for language in LANGUAGES}
+@everywhere(quota=Needs("request"))
+def test_requests_cross_between_all_languages(layout, start):
+    queues = {start(language): layout.queue() for language in LANGUAGES}
     for server, queue in queues.items():
         server.worker(queue)
     for client, server in itertools.permutations(queues, 2):

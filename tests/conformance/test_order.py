@@ -3,15 +3,16 @@
 import pytest
 from harness.common import HOUR_MS, pick, until
 from harness.driver import fails
-from harness.queue import Queue
+from harness.entries import everywhere, total_order
 
 ORDERS = {"total": {"order": "total"}, "key": {"order": "key", "per_key_inflight": 8}}
-ordered = pytest.mark.parametrize("order", ORDERS)
+ordered = pytest.mark.parametrize("order", [pytest.param("total", marks=total_order), "key"])
 
 
 @ordered
-def test_nothing_overtakes_a_requeued_message(cluster, client, order):
-    queue = Queue(cluster, **ORDERS[order]).fill(4, key="a")
+@everywhere
+def test_nothing_overtakes_a_requeued_message(layout, client, order):
+    queue = layout.queue(**ORDERS[order]).fill(4, key="a")
     client.consumer(queue)
     cases = [("retry", {"after_ms": 30}, 2), ("release", {}, 1), ("snooze", {"after_ms": 30}, 1)]
     for position, (outcome, options, attempt) in enumerate(cases, 1):
@@ -25,8 +26,9 @@ def test_nothing_overtakes_a_requeued_message(cluster, client, order):
 
 
 @ordered
-def test_nothing_overtakes_an_expired_lease(cluster, client, order):
-    queue = Queue(cluster, **ORDERS[order]).fill(3, key="a")
+@everywhere
+def test_nothing_overtakes_an_expired_lease(layout, client, order):
+    queue = layout.queue(**ORDERS[order]).fill(3, key="a")
     client.consumer(queue)
     first, second = client.next(), client.next()
     client.extend(first, 100)
@@ -41,8 +43,9 @@ def test_nothing_overtakes_an_expired_lease(cluster, client, order):
     queue.has(acknowledged=3)
 
 
-def test_a_retry_holds_back_only_its_key(cluster, client):
-    queue = Queue(cluster, **ORDERS["key"]).fill(2, key="a").fill(2, key="b")
+@everywhere
+def test_a_retry_holds_back_only_its_key(layout, client):
+    queue = layout.queue(**ORDERS["key"]).fill(2, key="a").fill(2, key="b")
     client.consumer(queue)
     client.settle(client.next(), "retry", after_ms=HOUR_MS)
     assert [client.settle(client.next())["position"] for _ in range(2)] == [3, 4]
@@ -51,8 +54,9 @@ def test_a_retry_holds_back_only_its_key(cluster, client):
 
 
 @ordered
-def test_a_concurrent_worker_keeps_the_order(cluster, client, order):
-    queue = Queue(cluster, **ORDERS[order], backoff_first_ms=20).fill(3, key="a")
+@everywhere
+def test_a_concurrent_worker_keeps_the_order(layout, client, order):
+    queue = layout.queue(**ORDERS[order], backoff_first_ms=20).fill(3, key="a")
     client.worker(queue)
     outcomes = ["fail", "ack", "retry", "ack", "ack"]
     assert [client.finish(client.job(), it, reason="busy")["value"] for it in outcomes] == [1, 1, 2, 2, 3]
@@ -61,8 +65,9 @@ def test_a_concurrent_worker_keeps_the_order(cluster, client, order):
 
 @pytest.mark.full
 @ordered
-def test_a_successor_continues_in_order_after_a_crash(cluster, client, start, order):
-    queue, successor = Queue(cluster, **ORDERS[order]).fill(3, key="a"), start(client.name)
+@everywhere
+def test_a_successor_continues_in_order_after_a_crash(layout, client, start, order):
+    queue, successor = layout.queue(**ORDERS[order]).fill(3, key="a"), start(client.name)
     client.worker(queue, session_timeout_ms=1000)
     lost = client.job()
     successor.worker(queue)

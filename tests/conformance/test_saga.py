@@ -1,27 +1,24 @@
 """One saga whose three steps run in three languages."""
 
+import itertools
 import random
 import time
 
 import pytest
-from harness.cluster import running
-from harness.queue import Queue
+from harness.entries import everywhere
 
 STEPS = ["rust", "python", "typescript"]
 ROUNDS, ORDERS_PER_ROUND = 20, 30
 
 
-@pytest.fixture
-def cluster():
-    with running(3) as cluster:
-        yield cluster
-
-
 @pytest.mark.full
-def test_every_order_completes_once_while_workers_and_leaders_are_killed(cluster, start):
+@pytest.mark.cluster("faults")
+@everywhere
+def test_every_order_completes_once_while_workers_and_leaders_are_killed(layout, start):
     # An order that is present at many kills must not be parked as their cause.
-    queues = [Queue(cluster, max_deaths=1000) for _ in range(len(STEPS) + 1)]
+    queues = [layout.spread(max_deaths=1000) for _ in range(len(STEPS) + 1)]
     orders, timing = [], random.Random(1)
+    prefix = f"{queues[0].name}/"
 
     def start_worker(step):
         worker = start(STEPS[step])
@@ -30,8 +27,12 @@ def test_every_order_completes_once_while_workers_and_leaders_are_killed(cluster
 
     def kill_in_flight(step):
         """Places orders, and kills the step's worker and the leader once the step has begun one of them."""
-        leader, new = cluster.leader(), [f"order/{len(orders) + n:04}" for n in range(ORDERS_PER_ROUND)]
-        queues[0].add(*({"json": {"order": order}} for order in new))
+        leader, new = (
+            layout.leader(queues[step]),
+            [f"{prefix}{len(orders) + n:04}" for n in range(ORDERS_PER_ROUND)],
+        )
+        keyed = zip(new, itertools.cycle(layout.keys))
+        queues[0].add(*({"json": {"order": order}, "key": key} for order, key in keyed))
         orders.extend(new)
         while workers[step].job()["value"]["order"] not in new:
             pass
@@ -44,20 +45,23 @@ def test_every_order_completes_once_while_workers_and_leaders_are_killed(cluster
         step = number % len(STEPS)
         kill_in_flight(step)
         workers[step] = start_worker(step)
-        cluster.heal()
+        layout.cluster.heal()
 
+    layout.lift()
     for queue in queues[:-1]:
         queue.reaches(length=0, parked=0)
         queue.has(acknowledged=len(orders))
     for queue in queues:
         assert sorted(value["order"] for value in queue.values()) == orders
     # The steps are not idempotent: one that committed twice would appear twice.
-    records = {key: entry["value"] for key, entry in cluster.entries("order/").items()}
+    stores = [layout.entries(prefix, partition) for partition in queues[0].live()]
+    records = {key: entry["value"] for store in stores for key, entry in store.items()}
     assert records == dict.fromkeys(orders, "rust;python;typescript;")
 
     for worker, queue in zip(workers, queues, strict=False):
         worker.close()
         queue.reaches(consumers=0)
         # Tokens count the leases, so a surplus shows that the kills interrupted this step.
-        [probe] = queue.fill(1).http("POST", "/receive", {})["messages"]
-        assert probe["token"] > probe["position"]
+        queue.add(*({"json": None, "key": key} for key in layout.keys))
+        probes = [queue.http("POST", path, {})["messages"][0] for path in queue.in_each("/receive")]
+        assert any(it["token"] > it["position"] for it in probes)

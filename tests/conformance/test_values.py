@@ -9,9 +9,10 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from harness.cluster import Cluster
-from harness.common import ENVIRONMENT, PATIENCE
+from harness.common import ENVIRONMENT, PATIENCE, with_query
 from harness.driver import LANGUAGES, Driver, fails, messages, publish
+from harness.entries import Needs, everywhere
+from harness.layout import Layout
 from harness.queue import Queue
 
 SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(1, 4))]
@@ -78,40 +79,49 @@ def check(found: list[Any], written: list[Any], path: str) -> None:
         assert exact(got) == exact(wanted), path
 
 
-def curl(cluster: Cluster, path: str, bodies: list[str], *flags: str) -> None:
-    url, command = f"http://{cluster.nodes[0].http}/v1/{path}", ["curl"]
+def curl(queue: Queue, path: str, bodies: list[str], *flags: str) -> None:
+    layout, command = queue.cluster, ["curl"]
+    url = f"http://{layout.cluster.nodes[0].http}/v1/{with_query(path, namespace=layout.namespace)}"
+    if queue.home and path != "transact":
+        flags += ("-H", f"Quorate-Partition: {queue.home}")
     for body in bodies:
         command += ["--silent", "--show-error", "--fail", *flags, "-d", body, url, "--next"]
     subprocess.run(command[:-1], check=True, stdout=subprocess.DEVNULL, env={"PATH": ENVIRONMENT["PATH"]})
 
 
 @pytest.mark.parametrize("seed", SEEDS)
+@everywhere(quota=Needs("publish", "commit"))
 def test_messages_are_equal_for_every_writer_and_reader(
-    cluster: Cluster, start: Callable[..., Driver], seed: int
+    layout: Layout, start: Callable[..., Driver], seed: int
 ) -> None:
     values, clients = generate(seed, 100 if seed else 20), [start(language) for language in LANGUAGES]
     queues: dict[str, Queue] = {}
 
     def written_by(writer: str) -> Queue:
-        return queues.setdefault(writer, Queue(cluster))
+        queue = queues[writer] = layout.queue()
+        for client in clients:
+            queue.http("PUT", f"/subscriptions/{client.name}", {})
+        return queue
 
-    for client in clients:
-        client.publish_many(written_by(client.name), messages(values))
-        queue = written_by(f"a transaction in {client.name}")
-        client.commit(*(publish(queue, it) for it in values))
     escaped, plain = ([json.dumps(it, ensure_ascii=escapes) for it in values] for escapes in (True, False))
-    curl(cluster, f"queues/{written_by('curl -d').name}/messages", plain)
+    queue = written_by("curl -d")
+    curl(queue, f"queues/{queue.name}/messages", plain)
     as_json = ("-H", "Content-Type: application/json")
-    curl(cluster, f"queues/{written_by('curl with escapes').name}/messages", escaped, *as_json)
-    name = written_by("a transaction in curl").name
-    steps = [{"queue": name, "message": {"json": it}} for it in values]
-    curl(cluster, "transact", [json.dumps({"publish": steps})])
+    queue = written_by("curl with escapes")
+    curl(queue, f"queues/{queue.name}/messages", escaped, *as_json)
+    queue = written_by("a transaction in curl")
+    steps = [{"queue": queue.name, "message": queue.placed({"json": it})} for it in values]
+    curl(queue, "transact", [json.dumps({"publish": steps})])
+
+    targets = {it: (written_by(it.name), written_by(f"a transaction in {it.name}")) for it in clients}
+    for client, (published, committed) in targets.items():
+        client.publish_many(published, messages(values))
+        client.commit(*(publish(committed, it) for it in values))
 
     for writer, queue in queues.items():
         check(queue.values(), values, f"{writer} to HTTP")
         for client in clients:
-            queue.http("PUT", f"/subscriptions/{client.name}", {"start": "earliest"})
-            client.consumer(queue, subscription=client.name, prefetch=len(values))
+            client.consumer(queue, subscription=client.name, prefetch=queue.credit_for(len(values)))
             for _ in values:
                 client.begin("next", wait_ms=PATIENCE * 1000)
             found = [client.answer().get("value", "undecodable") for _ in values]
@@ -119,12 +129,14 @@ def test_messages_are_equal_for_every_writer_and_reader(
 
 
 @pytest.mark.parametrize("seed", SEEDS)
+@everywhere(quota=Needs("request"))
 def test_replies_results_and_progress_are_equal(
-    cluster: Cluster, start: Callable[..., Driver], seed: int
+    layout: Layout, start: Callable[..., Driver], seed: int
 ) -> None:
-    values, queues = generate(seed, 200), {start(language): Queue(cluster) for language in LANGUAGES}
+    values = generate(seed, 200)
+    queues = {start(language): layout.queue().keep_statuses() for language in LANGUAGES}
     for server, queue in queues.items():
-        server.worker(queue.keep_statuses())
+        server.worker(queue)
         for client in [it for it in queues if it is not server]:
             client.begin("request", queue=queue.name, value=values, wait_ms=PATIENCE * 1000)
             job = server.finish(server.job(), "reply", value=values)
@@ -144,8 +156,9 @@ def test_replies_results_and_progress_are_equal(
 
 
 @pytest.mark.without("rust", reason="a Rust string cannot hold one")
-def test_a_lone_surrogate_is_refused(cluster: Cluster, client: Driver) -> None:
-    queue = Queue(cluster)
+@everywhere
+def test_a_lone_surrogate_is_refused(layout: Layout, client: Driver) -> None:
+    queue = layout.queue()
     for odd in ("\ud800", ["a\udfffb"], {"\ud83e": 1}):
         with fails("ENCODE"):
             client.publish(queue, odd)

@@ -5,12 +5,13 @@ import time
 
 import pytest
 from harness.common import PATIENCE, pick
-from harness.driver import LANGUAGES, fails, fan_in
-from harness.queue import Queue
+from harness.driver import LANGUAGES, fails, fan_in, lease
+from harness.entries import Needs, everywhere
 
 
-def test_a_message_that_keeps_failing_is_parked_with_its_reasons(cluster, client):
-    queue = Queue(cluster, max_attempts=2, backoff_first_ms=1).fill(1)
+@everywhere
+def test_a_message_that_keeps_failing_is_parked_with_its_reasons(layout, client):
+    queue = layout.queue(max_attempts=2, backoff_first_ms=1).fill(1)
     client.worker(queue)
     client.finish(client.job(), "fail", reason="no stock")
     client.finish(client.job(), "fail", reason="€" * 500)  # longer than the server accepts
@@ -20,9 +21,10 @@ def test_a_message_that_keeps_failing_is_parked_with_its_reasons(cluster, client
     assert "€€€" in second
 
 
-def test_concurrency_and_prefetch_bound_a_worker(cluster, client):
-    queue = Queue(cluster).fill(10)
-    client.worker(queue, concurrency=3, prefetch=2)
+@everywhere
+def test_concurrency_and_prefetch_bound_a_worker(layout, client):
+    queue = layout.queue().fill(10)
+    client.worker(queue, concurrency=3, prefetch=queue.credit_for(5) - 3)
     jobs = [client.job() for _ in range(3)]
     queue.has(leased=5)
     client.finish(jobs[0])
@@ -31,8 +33,9 @@ def test_concurrency_and_prefetch_bound_a_worker(cluster, client):
     assert client.jobs.empty()
 
 
-def test_a_request_gets_the_reply_of_the_attempt_that_succeeds(cluster, client, start):
-    queue, server = Queue(cluster, backoff_first_ms=1), start(client.name)
+@everywhere(quota=Needs("request"))
+def test_a_request_gets_the_reply_of_the_attempt_that_succeeds(layout, client, start):
+    queue, server = layout.queue(backoff_first_ms=1), start(client.name)
     server.worker(queue)
     client.begin("request", queue=queue.name, value=[20, 22], wait_ms=PATIENCE * 1000)
     server.finish(server.job(), "fail", reason="busy")
@@ -41,15 +44,17 @@ def test_a_request_gets_the_reply_of_the_attempt_that_succeeds(cluster, client, 
     queue.has(published=1, acknowledged=1)
 
 
-def test_an_unanswered_request_times_out_and_expires(cluster, client):
-    queue = Queue(cluster)
+@everywhere(quota=Needs("request"))
+def test_an_unanswered_request_times_out_and_expires(layout, client):
+    queue = layout.queue()
     with fails("TIMEOUT"):
         client.call("request", queue=queue.name, value=1, wait_ms=100)
     queue.reaches(published=1, length=0)
 
 
-def test_a_fan_in_of_children_in_all_languages_fires_once(cluster, start):
-    share, sources = 4, {start(language): Queue(cluster) for language in LANGUAGES}
+@everywhere(quota=Needs("finish"))
+def test_a_fan_in_of_children_in_all_languages_fires_once(layout, start):
+    share, sources = 4, {start(language): layout.queue() for language in LANGUAGES}
     of = share * len(sources) + 1
 
     def complete(target, children):
@@ -59,30 +64,32 @@ def test_a_fan_in_of_children_in_all_languages_fires_once(cluster, start):
         jobs = [(worker, worker.job()) for worker, indexes in children.items() for _ in indexes]
         for worker, job in sorted(jobs, key=lambda it: it[1]["value"]):
             step = fan_in(target.name, job["value"], of, target, "all done")
-            worker.begin("finish", token=job["token"], outcome="commit", steps=[step])
+            worker.begin("finish", **lease(job), outcome="commit", steps=[step])
         for worker, _ in jobs:
             worker.answer()
         for worker in children:
             sources[worker].reaches(length=0, failed=0)
 
+    # The last child completes in each language alone, and then in all of them at once.
+    lasts = [*([worker] for worker in sources), sources]
+    targets = [layout.queue() for _ in lasts]
     for worker, source in sources.items():
         worker.worker(source, concurrency=share)
     shares = {worker: range(first, of - 1, len(sources)) for first, worker in enumerate(sources)}
-    # The last child completes in each language alone, and then in all of them at once.
-    for last in [*([worker] for worker in sources), sources]:
-        target = Queue(cluster)
+    for last, target in zip(lasts, targets, strict=True):
         complete(target, shares)
         complete(target, {worker: [0] for worker in sources})
         assert target.values() == []
         complete(target, {worker: [of - 1] for worker in last})
-        assert target.values() == ["all done"]
+        target.reaches(published=1)
         complete(target, {worker: [0, of - 1] for worker in sources})
         assert target.values() == ["all done"]
 
 
 @pytest.mark.full
-def test_leases_are_extended_until_the_process_stops(cluster, client):
-    queue = Queue(cluster, lease_ms=3000).fill(2)
+@everywhere
+def test_leases_are_extended_until_the_process_stops(layout, client):
+    queue = layout.queue(lease_ms=3000).fill(2)
     client.worker(queue, concurrency=1)
     job = client.job()
     time.sleep(4)

@@ -33,7 +33,7 @@ def drops_publish(command):
     if command["op"] != "publish" or len(command["messages"]) < 2:
         return call(command)
     results = call(command | {"messages": command["messages"][:-1]})["ok"]
-    return {"ok": [*results, {"position": results[-1].get("position", 0) + 1, "duplicate": False}]}
+    return {"ok": [*results, results[-1] | {"position": results[-1].get("position", 0) + 1}]}
 
 
 def reads_ahead(command):

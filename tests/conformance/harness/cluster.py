@@ -26,6 +26,14 @@ def free_addresses():
 ADDRESSES = free_addresses()
 
 
+class HttpError(RuntimeError):
+    def __init__(self, request: str, status: int, answer: bytes) -> None:
+        super().__init__(f"{request}: {status} {answer!r}")
+        problem = json.loads(answer) if answer.startswith(b"{") else {}
+        self.reason = problem.get("reason")
+        self.details = problem.get("details", {})
+
+
 class Node:
     def __init__(self, home, name, flags=()):
         self.name, self.data, self.log = name, home / name, home / f"{name}.log"
@@ -60,6 +68,11 @@ class Node:
         self.process.send_signal(signal.SIGCONT)
         self.is_up = True
 
+    def check_log(self) -> None:
+        """A panic may end only one connection, which a test can mistake for a refusal."""
+        _, panic, rest = self.log.read_text().partition("panicked")
+        assert not panic, rest[:2000]
+
     def request(self, method, path, body=None, headers=()):
         """Returns the status and the body, or None if the request should be repeated."""
         if self.process.poll() is not None:
@@ -84,7 +97,7 @@ class Cluster:
 
         status, answer = until(f"{method} {path}", attempt)
         if status >= 300:
-            raise RuntimeError(f"{method} {path}: {status} {answer}")
+            raise HttpError(f"{method} {path}", status, answer)
         return json.loads(answer) if answer else None
 
     def transact(self, **parts):
@@ -115,9 +128,9 @@ class Cluster:
         )
 
     @contextmanager
-    def without_quorum(self):
+    def without_quorum(self, leader=None):
         """Pauses the followers and yields the leader. What it sends them waits in their sockets."""
-        leader = self.leader()
+        leader = leader or self.leader()
         followers = [node for node in self.nodes if node is not leader]
         for node in followers:
             node.pause()
@@ -137,10 +150,8 @@ def started(size, make_node=Node, parent=None):
             node.start(nodes)
             stack.callback(node.kill)
         yield nodes
-        # A panic may end only one connection, which a test can mistake for a refusal.
         for node in nodes:
-            _, panic, rest = node.log.read_text().partition("panicked")
-            assert not panic, rest[:2000]
+            node.check_log()
 
 
 @contextmanager

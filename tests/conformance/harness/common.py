@@ -3,6 +3,7 @@
 import base64
 import os
 import time
+from urllib.parse import urlencode
 
 # Seconds. Only a failing test waits this long.
 PATIENCE = 60
@@ -20,6 +21,11 @@ def until(what, look):
         time.sleep(pause)
         pause = min(1.5 * pause, 0.2)
     return found
+
+
+def with_query(path: str, **parameters: object) -> str:
+    query = urlencode({name: value for name, value in parameters.items() if value is not None})
+    return f"{path}{'&' if '?' in path else '?'}{query}" if query else path
 
 
 def b64(data):

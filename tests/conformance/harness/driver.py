@@ -12,6 +12,7 @@ from queue import Empty, SimpleQueue
 import pytest
 
 from .common import ENVIRONMENT, PATIENCE, b64
+from .queue import Queue
 
 DRIVERS = Path(__file__).parents[1] / "drivers"
 NATIVE = Path(os.environ.get("QUORATE_NATIVE_DIR", DRIVERS.parents[2] / "target/debug"))
@@ -25,6 +26,8 @@ WRONG = {
     name: [sys.executable, DRIVERS / "wrong.py", name, *LANGUAGES["rust"]]
     for name in ("drops-publish", "reads-ahead", "hides-stale")
 }
+
+LOCAL_STEPS = ("put", "delete", "require", "require_length_below")
 
 
 class ClientError(Exception):
@@ -45,16 +48,13 @@ def fails(*reasons):
     assert fields["action"]
 
 
-def messages(values):
-    return [{"value": value} for value in values]
+def messages(values, **fields):
+    return [{"value": value} | fields for value in values]
 
 
-def receipts(positions):
-    return [{"position": position, "duplicate": False} for position in positions]
-
-
-def publish(queue, value):
-    return {"op": "publish", "queue": queue.name, "message": {"value": value}}
+def publish(queue, value, key=None):
+    message = {"value": value} | ({"key": b64(key)} if key else {})
+    return {"op": "publish", "queue": queue.name, "message": queue.placed(message)}
 
 
 def put(key, value):
@@ -65,8 +65,16 @@ def require(key, version):
     return {"op": "require", "key": key, "version": version}
 
 
-def fan_in(name, index, of, queue, value):
-    return publish(queue, value) | {"op": "fan_in", "key": name, "index": index, "of": of}
+def fan_in(name, index, of, queue, value, key=None):
+    return publish(queue, value, key) | {"op": "fan_in", "key": name, "index": index, "of": of}
+
+
+def wait_for_event(name: str, timeout_ms: int, queue: Queue, value: object, key: str) -> dict[str, object]:
+    return publish(queue, value, key) | {"op": "wait_for_event", "key": name, "timeout_ms": timeout_ms}
+
+
+def signal(name: str, value: object) -> dict[str, object]:
+    return {"op": "signal", "key": name, "value": value}
 
 
 def lease(delivery: dict[str, object]) -> dict[str, object]:
@@ -78,15 +86,19 @@ def ack(delivery):
 
 
 class Driver:
-    def __init__(self, name, cluster, **options):
+    def __init__(self, name, layout, **options):
         self.name, pipe = name, subprocess.PIPE
+        self.layout = layout
         self.process = subprocess.Popen((LANGUAGES | WRONG)[name], stdin=pipe, stdout=pipe, env=ENVIRONMENT)
         self.answers, self.jobs, self.cancelled = SimpleQueue(), SimpleQueue(), SimpleQueue()
+        self.tried = SimpleQueue()
         threading.Thread(target=self._read, daemon=True).start()
-        endpoints = [f"http://{node.client}" for node in cluster.nodes]
-        self._write({"endpoints": endpoints, "namespace": "default", "timeout_ms": PATIENCE * 1000} | options)
+        endpoints = [f"http://{node.client}" for node in layout.cluster.nodes]
+        # Longer than the harness waits, so that a call that hangs until its timeout fails the scenario.
+        defaults = {"endpoints": endpoints, "namespace": layout.namespace, "timeout_ms": 2 * PATIENCE * 1000}
+        self.write(defaults | options)
 
-    def _write(self, value):
+    def write(self, value):
         self.process.stdin.write(json.dumps(value).encode() + b"\n")
         self.process.stdin.flush()
 
@@ -96,8 +108,13 @@ class Driver:
             for line in lines:
                 if line.endswith(b"\n"):  # a kill can cut the last line
                     [(kind, value)] = json.loads(line).items()
-                    inboxes[kind].put(ClientError(value) if kind == "error" else value)
-        for inbox in inboxes.values():
+                    if kind == "tried":
+                        [(kind, value)] = value.items()
+                        inbox = self.tried
+                    else:
+                        inbox = inboxes[kind]
+                    inbox.put(ClientError(value) if kind == "error" else value)
+        for inbox in [*inboxes.values(), self.tried]:
             inbox.put(EOFError(f"the {self.name} driver has exited"))
 
     def take(self, inbox):
@@ -122,21 +139,20 @@ class Driver:
         assert self.process.wait(PATIENCE) == 0
 
     def begin(self, op, **arguments):
-        self._write({"op": op} | arguments)
+        self.layout.begin(self, {"op": op} | arguments)
 
     def answer(self):
         return self.take(self.answers)
 
     def call(self, op, **arguments):
-        self.begin(op, **arguments)
-        return self.answer()
+        return self.layout.call(self, {"op": op} | arguments)
 
     def producer(self, queue):
         """Opens the session that is named after the queue."""
         return self.call("producer", queue=queue.name, session=queue.name)
 
     def publish_many(self, queue, batch, codec="json"):
-        return self.call("publish", queue=queue.name, codec=codec, messages=batch)
+        return self.call("publish", queue=queue.name, codec=codec, messages=[*map(queue.placed, batch)])
 
     def publish(self, queue, value, codec="json", **fields):
         [result] = self.publish_many(queue, [{"value": value} | fields], codec)
@@ -145,7 +161,8 @@ class Driver:
         return result
 
     def consumer(self, queue, **options):
-        self.call("consumer", queue=queue.name, **{"subscription": "default", "prefetch": 16} | options)
+        defaults = {"subscription": "default", "prefetch": queue.credit_for(16)}
+        self.call("consumer", queue=queue.name, **defaults | options)
 
     def next(self):
         delivery = self.call("next", wait_ms=PATIENCE * 1000)
@@ -162,16 +179,22 @@ class Driver:
     def extend(self, delivery, by_ms):
         self.call("extend", **lease(delivery), by_ms=by_ms)
 
-    def commit(self, *steps):
-        return self.call("commit", steps=steps)
+    def commit(self, *steps, local_to=None):
+        """With `local_to`, the client is bound to the home partition of that queue."""
+        command = {"steps": steps}
+        return self.call("commit", **local_to.placed(command) if local_to else command)
 
     def worker(self, queue, **options):
-        defaults = {"concurrency": 4, "prefetch": 4, "session_timeout_ms": PATIENCE * 1000}
+        prefetch = queue.credit_for(4)
+        defaults = {"concurrency": 4, "prefetch": prefetch, "session_timeout_ms": PATIENCE * 1000}
         self.call("worker", queue=queue.name, **defaults | options)
 
     def job(self):
         return self.take(self.jobs)
 
     def finish(self, job, outcome="ack", **options):
+        # Beside a partitioned lease, keys and requirements need `job.local()`.
+        if "partition" in job and any(step["op"] in LOCAL_STEPS for step in options.get("steps", ())):
+            options.setdefault("local", True)
         self.call("finish", **lease(job), outcome=outcome, **options)
         return job

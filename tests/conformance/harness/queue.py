@@ -2,24 +2,70 @@
 
 import json
 import uuid
+from collections.abc import Iterable, Sequence
+from typing import Any
 
-from .common import HOUR_MS, until
+from .common import HOUR_MS, until, with_query
 
 
 class Queue:
-    """Creates a queue that keeps acknowledged messages, and whose leases outlast the test."""
+    """Creates a queue that keeps acknowledged messages, and whose leases outlast the test.
+
+    `cluster` is a `Layout`; for an unpartitioned queue, a `Cluster` will do.
+    """
 
     def __init__(self, cluster, **settings):
         self.cluster, self.name = cluster, f"q{uuid.uuid4().hex[:12]}"
-        self.http(
-            "PUT", "", {"retain": {"until_done": True, "for_ms": HOUR_MS}, "lease_ms": HOUR_MS} | settings
-        )
+        self.settings = {"retain": {"until_done": True, "for_ms": HOUR_MS}, "lease_ms": HOUR_MS} | settings
+        self.partitions: int = settings.get("partitions", 0)
+        # The partition of all its messages, if they do not go by key.
+        self.home: int | None = None
+        self.create()
+
+    def create(self) -> None:
+        self.http("PUT", "", self.settings)
 
     def http(self, method, path, body=None):
         return self.cluster.http(method, f"queues/{self.name}{path}", body)
 
+    def local(self, method: str, path: str, body: Any = None) -> Any:
+        """A request to the home partition."""
+        return self.http(method, with_query(path, partition=self.home), body)
+
+    def live(self) -> Sequence[int | None]:
+        """The available partitions."""
+        return self.cluster.live(self.partitions) if self.partitions else [None]
+
+    def in_each(self, path: str) -> list[str]:
+        return [with_query(path, partition=it) for it in self.live()]
+
+    def placed(self, fields: dict[str, Any]) -> dict[str, Any]:
+        """Adds the home partition to a message, a command or an expected receipt."""
+        return fields if self.home is None else {"partition": self.home} | fields
+
+    def messages(self, values: Iterable[Any]) -> list[dict[str, Any]]:
+        return [self.placed({"value": value}) for value in values]
+
+    def receipts(self, positions: Iterable[int]) -> list[dict[str, Any]]:
+        return [self.placed({"position": position, "duplicate": False}) for position in positions]
+
+    def relayed(self, positions: Iterable[int]) -> list[int]:
+        """The positions in receipts for messages that enter at partition 0. A relayed one has none."""
+        return [0 if self.home else position for position in positions]
+
+    def credit_for(self, count: int) -> int:
+        """The credit with which a consumer holds `count` messages of one partition."""
+        return count * max(self.partitions, 1)
+
+    def transact(self, **parts: Any) -> Any:
+        return self.cluster.transact(**self.placed(parts))
+
+    def entries(self) -> dict[str, Any]:
+        """The keys that start with the queue's name, in the home partition."""
+        return self.cluster.entries(self.name, self.home)
+
     def add(self, *messages):
-        self.cluster.transact(publish=[{"queue": self.name, "message": message} for message in messages])
+        self.transact(publish=[{"queue": self.name, "message": self.placed(it)} for it in messages])
         return self
 
     def fill(self, count, **fields):
@@ -27,9 +73,15 @@ class Queue:
         return self.add(*({"json": number + 1} | fields for number in range(count)))
 
     def stored(self):
+        return [message for partition in self.by_partition() for message in partition]
+
+    def by_partition(self) -> list[list[dict[str, Any]]]:
+        return [self.read(path) for path in self.in_each("/messages?count=1000")]
+
+    def read(self, path: str) -> list[dict[str, Any]]:
         messages, page = [], {"next": "earliest", "more": True}
         while page["more"]:
-            page = self.http("GET", f"/messages?from={page['next']}&count=1000")
+            page = self.http("GET", f"{path}&from={page['next']}")
             messages += page["messages"]
         return messages
 
@@ -38,7 +90,7 @@ class Queue:
 
     def progress(self, position):
         """The state, the attempt and the reasons of failures."""
-        [found] = self.http("GET", f"/messages/{position}")["subscriptions"]
+        [found] = self.local("GET", f"/messages/{position}")["subscriptions"]
         return found["state"], found.get("attempt"), [it["reason"] for it in found.get("failures", [])]
 
     def keep_statuses(self):
@@ -46,10 +98,11 @@ class Queue:
         return self
 
     def status(self, id):
-        return self.http("GET", f"/ids/{id}")
+        return self.local("GET", f"/ids/{id}")
 
-    def stats(self):
-        return self.http("GET", "/subscriptions/default")["stats"]
+    def stats(self, subscription="default"):
+        parts = [self.http("GET", it)["stats"] for it in self.in_each(f"/subscriptions/{subscription}")]
+        return {name: sum(part.get(name, 0) for part in parts) for name in parts[0]}
 
     def has(self, **counts):
         stats = self.stats()
@@ -63,4 +116,4 @@ class Queue:
 
     def revoke(self):
         """Ends every lease, and delivers all messages again."""
-        self.http("POST", "/subscriptions/default/seek", {"to": "earliest"})
+        self.local("POST", "/subscriptions/default/seek", {"to": "earliest"})

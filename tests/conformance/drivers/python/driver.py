@@ -8,7 +8,7 @@ import threading
 import time
 from base64 import b64decode, b64encode
 from collections.abc import Sequence
-from concurrent.futures import Future
+from concurrent.futures import Future, wait
 from functools import partial
 from typing import Any
 
@@ -60,9 +60,17 @@ def placed(value: Any, *names: str) -> dict[str, Any]:
 
 
 def describe(message):
-    return placed(
-        message, "position", "token", "attempt", "value", "id", "key", "subject", "headers", "priority"
-    )
+    metadata = fields(message, "id", "key", "subject", "headers", "priority", "event")
+    return placed(message, "position", "token", "attempt", "value") | metadata
+
+
+def status(found: quorate.Status | None) -> dict[str, Any] | None:
+    return found and fields(found, "state", "attempt", "outcome", "result", "progress")
+
+
+async def commit(tx: Any) -> dict[str, Any]:
+    result = await done(tx.commit())
+    return {"positions": [it.position for it in result.published], "versions": result.versions}
 
 
 def lease(command: dict[str, Any]) -> tuple[int | None, int]:
@@ -97,6 +105,9 @@ class Driver:
             command["queue"], {"text": str, "bytes": bytes}.get(command.get("codec"), Any)
         )
 
+    def client_for(self, command: dict[str, Any]) -> Any:
+        return self.client.partition(command["partition"]) if "partition" in command else self.client
+
     async def run(self, command):
         queue = self.queue(command) if "queue" in command else None
         match command["op"]:
@@ -104,14 +115,19 @@ class Driver:
                 return await done(queue.create(**options(command, "order", "lease", "partitions", "shards")))
             case "stats":
                 return fields(await done(queue.stats()), "length", "ready", "leased", "parked")
+            case "delete":
+                await done(queue.delete())
+            case "status":
+                return status(await done(queue.status(command["id"])))
+            case "wait":
+                return status(await done(queue.wait(command["id"], command["wait_ms"] / 1000)))
+            case "cancel":
+                return await done(queue.cancel(command["id"]))
             case "get":
-                client = (
-                    self.client.partition(command["partition"]) if "partition" in command else self.client
-                )
-                entry = await done(client.kv.get(command["key"]))
+                entry = await done(self.client_for(command).kv.get(command["key"]))
                 return entry and fields(entry, "value", "version")
             case "producer":
-                self.producer = await done(queue.producer(session=command["session"]))
+                self.producer = await done(queue.producer(**options(command, "session")))
                 return self.producer.last_seq
             case "publish":
                 batch = [message(it, command.get("codec")) for it in command["messages"]]
@@ -130,8 +146,7 @@ class Driver:
             case "extend":
                 await done(self.held[lease(command)].extend(**options(command, "by")))
             case "commit":
-                result = await done(self.build(self.client.transaction(), command["steps"]).commit())
-                return {"positions": [it.position for it in result.published], "versions": result.versions}
+                return await commit(self.build(self.client_for(command).transaction(), command["steps"]))
             case "request":
                 return await done(queue.request(command["value"], timeout=command["wait_ms"] / 1000))
             case "worker":
@@ -145,7 +160,7 @@ class Driver:
 
     def worker(self, queue, command):
         settings = options(command, "prefetch", "session_timeout", "timeout", "on_conflict")
-        handler = self.remote_async if IS_ASYNC else self.remote
+        handler = partial(self.remote_async if IS_ASYNC else self.remote, command.get("stubborn"))
         if "saga_next" in command:
             handler = partial(self.saga_step, command["saga_next"])
         if command.get("batch"):
@@ -185,6 +200,10 @@ class Driver:
             "fan_in": lambda step: tx.fan_in(
                 step["key"], step["index"], step["of"], self.queue(step), message(step["message"])
             ),
+            "wait_for_event": lambda step: tx.wait_for_event(
+                step["key"], step["timeout_ms"] / 1000, self.queue(step), message(step["message"])
+            ),
+            "signal": lambda step: tx.signal(step["key"], step["value"]),
         }
         for step in steps:
             add[step["op"]](step)
@@ -195,22 +214,28 @@ class Driver:
         emit(job=describe(job))
         return finish
 
-    def remote(self, given):
+    def remote(self, stubborn, given):
         job = only(given)
         finish = self.announce(job)
         while not finish.done():
             if job.wait_cancelled(0.01):
-                return emit(cancelled=job.token)
+                emit(cancelled=job.token)
+                if not stubborn:
+                    return None
+                wait([finish])
         time.sleep(finish.result().get("work_ms", 0) / 1000)
         return blocking(self.outcome(job, finish.result()))
 
-    async def remote_async(self, given):
+    async def remote_async(self, stubborn, given):
         job = only(given)
+        finish = asyncio.wrap_future(self.announce(job))
         try:
-            command = await asyncio.wrap_future(self.announce(job))
+            command = await asyncio.shield(finish)
         except asyncio.CancelledError:
             emit(cancelled=job.token)
-            raise
+            if not stubborn:
+                raise
+            command = await finish
         await asyncio.sleep(command.get("work_ms", 0) / 1000)
         return await self.outcome(job, command)
 
@@ -240,6 +265,11 @@ class Driver:
             case "commit_inside":
                 await done(tx.commit())
                 return None
+            case "try_commit":
+                try:
+                    return emit(tried={"ok": await commit(tx)})
+                except quorate.QuorateError as error:
+                    return emit(tried=failure(error))
             case "abandon":
                 return tx.abandon()
         kind = {"retry": quorate.Retry, "snooze": quorate.Snooze, "park": quorate.Park}[command["outcome"]]
@@ -252,14 +282,12 @@ class Driver:
         """The saga uses the blocking client."""
         emit(job=describe(job))
         key = job.value["order"]
-        seen = self.client.kv.get(key)
+        local = job.local()
+        seen = local.kv.get(key)
         time.sleep(0.05)
-        tx = (
-            job.transaction()
-            .require_unchanged(key, seen)
-            .put(key, (seen.value if seen else b"") + b"python;")
-        )
-        return tx.publish(self.client.queue(following), job.value)
+        tx = local.transaction().require_unchanged(key, seen)
+        tx.put(key, (seen.value if seen else b"") + b"python;")
+        return tx.publish(self.client.queue(following), job.value, key=job.key)
 
 
 async def main():

@@ -27,6 +27,7 @@ const toBase64 = (data = '') => Buffer.from(data).toString('base64');
 const fromBase64 = (text) => Buffer.from(text, 'base64');
 const leaseOf = ({ partition, token }) => `${partition}/${token}`;
 const placeOf = ({ partition }) => (partition === undefined ? {} : { partition });
+const clientFor = ({ partition }) => (partition === undefined ? client : client.partition(partition));
 const queueOf = ({ queue, codec }) =>
   client.queue(queue, { text: quorate.text, bytes: quorate.bytes }[codec]);
 
@@ -38,7 +39,11 @@ const describe = (message) => ({
   key: toBase64(message.key),
   subject: message.subject ?? '',
   headers: mapValues(message.headers, toBase64),
+  event: message.event ?? null,
 });
+
+const statusOf = (found) =>
+  found && mapValues(pick(found, 'state', 'attempt', 'outcome', 'result', 'progress'), (it) => it ?? null);
 
 const optionsOf = (message) => ({
   ...pick(message, 'id', 'subject', 'priority', 'partition'),
@@ -53,6 +58,13 @@ function failure(error) {
   return { error: pick(error, 'reason', 'message', 'action', 'retryable', 'details') };
 }
 
+const answer = (result) => result.then((ok) => ({ ok: ok ?? null }), failure);
+
+async function commit(tx) {
+  const { published, versions } = await tx.commit();
+  return { positions: published.map((it) => it.position), versions };
+}
+
 function addStep(tx, step) {
   return {
     ack: () => tx.ack(held.get(leaseOf(step))),
@@ -63,16 +75,24 @@ function addStep(tx, step) {
     require_length_below: () => tx.requireLengthBelow(queueOf(step), step.length),
     fan_in: () =>
       tx.fanIn(step.key, step.index, step.of, queueOf(step), step.message.value, optionsOf(step.message)),
+    wait_for_event: () =>
+      tx.waitForEvent(step.key, step.timeout_ms, queueOf(step), step.message.value, optionsOf(step.message)),
+    signal: () => tx.signal(step.key, step.value),
   }[step.op]();
 }
 
-async function remote(job) {
+async function remote(stubborn, job) {
   const command = await new Promise((resolve) => {
     jobs.set(leaseOf(job), resolve);
-    job.signal.addEventListener('abort', () => resolve());
+    job.signal.addEventListener('abort', () => {
+      if (!jobs.has(leaseOf(job))) return;
+      emit({ cancelled: job.token });
+      if (!stubborn) resolve();
+    });
     emit({ job: describe(job) });
   });
-  if (!command) return emit({ cancelled: job.token });
+  jobs.delete(leaseOf(job));
+  if (!command) return undefined;
   await sleep(command.work_ms ?? 0);
   if ('progress' in command) await job.progress(command.progress);
   if (command.outcome === 'fail') {
@@ -91,6 +111,7 @@ async function remote(job) {
     return_odd: () => ODD[command.kind],
     commit: () => tx,
     commit_inside: async () => void (await tx.commit()),
+    try_commit: async () => emit({ tried: await answer(commit(tx)) }),
     forget: () => undefined,
     abandon: () => tx.abandon(),
   }[command.outcome]();
@@ -101,13 +122,14 @@ async function remote(job) {
 async function sagaStep(next, job) {
   emit({ job: describe(job) });
   const key = job.value.order;
-  const seen = await client.kv.get(key, { codec: quorate.text });
+  const local = job.local();
+  const seen = await local.kv.get(key, { codec: quorate.text });
   await sleep(50);
-  return job
+  return local
     .transaction()
     .requireUnchanged(key, seen)
     .put(key, `${seen?.value ?? ''}typescript;`, { codec: quorate.text })
-    .publish(client.queue(next), job.value);
+    .publish(client.queue(next), job.value, { key: job.key });
 }
 
 const commands = {
@@ -117,9 +139,12 @@ const commands = {
       subscription: { order: command.order, lease: command.lease_ms },
     }),
   stats: async (command) => pick(await queueOf(command).stats(), 'length', 'ready', 'leased', 'parked'),
-  async get({ key, partition }) {
-    const { kv } = partition === undefined ? client : client.partition(partition);
-    const entry = await kv.get(key, { codec: quorate.bytes });
+  delete: (command) => queueOf(command).delete(),
+  status: async (command) => statusOf(await queueOf(command).status(command.id)),
+  wait: async (command) => statusOf(await queueOf(command).wait(command.id, command.wait_ms)),
+  cancel: (command) => queueOf(command).cancel(command.id),
+  async get(command) {
+    const entry = await clientFor(command).kv.get(command.key, { codec: quorate.bytes });
     return entry && { value: toBase64(entry.value), version: entry.version };
   },
   async producer(command) {
@@ -161,10 +186,7 @@ const commands = {
   settle: ({ outcome, after_ms: after, reason, ...lease }) =>
     held.get(leaseOf(lease))[outcome]({ retry: { after, reason }, snooze: after, park: reason }[outcome]),
   extend: (command) => held.get(leaseOf(command)).extend({ by: command.by_ms }),
-  async commit({ steps }) {
-    const { published, versions } = await steps.reduce(addStep, client.transaction()).commit();
-    return { positions: published.map((it) => it.position), versions };
-  },
+  commit: (command) => commit(command.steps.reduce(addStep, clientFor(command).transaction())),
   request: (command) => queueOf(command).request(command.value, { timeout: command.wait_ms }),
   worker(command) {
     const options = {
@@ -173,7 +195,8 @@ const commands = {
       timeout: command.timeout_ms,
       onConflict: command.on_conflict,
     };
-    const handler = command.saga_next ? (job) => sagaStep(command.saga_next, job) : remote;
+    const handler = (job) =>
+      command.saga_next ? sagaStep(command.saga_next, job) : remote(command.stubborn, job);
     if (command.batch) queueOf(command).batchWorker(([job]) => handler(job), { ...options, size: 1 });
     else queueOf(command).worker(handler, { ...options, concurrency: command.concurrency });
   },
@@ -181,11 +204,11 @@ const commands = {
   close: () => client.close(),
 };
 
-const run = async (command) => ({ ok: (await commands[command.op](command)) ?? null });
+const run = async (command) => commands[command.op](command);
 
 for await (const line of createInterface({ input: process.stdin })) {
   if (client) {
-    emit(await run(parse(line)).catch(failure));
+    emit(await answer(run(parse(line))));
   } else {
     const { timeout_ms: timeout, ...options } = JSON.parse(line);
     client = new quorate.Client({ ...options, timeout });

@@ -47,14 +47,20 @@ impl Driver {
                 let it = self.client.queues().stat(queue.name(), "default").await?;
                 json!({ "length": it.length, "ready": it.ready, "leased": it.leased, "parked": it.parked })
             }
+            "delete" => self.client.queues().delete(queue.name()).await?.into(),
+            "status" => wire::status(queue.status(text(&command["id"])).await?)?,
+            "wait" => wire::status(queue.wait(text(&command["id"]), wait()).await?)?,
+            "cancel" => queue.cancel(text(&command["id"])).await?.into(),
             "get" => {
-                let bound = wire::partition(command).map(|it| self.client.partition(it));
-                let entry = bound.as_ref().unwrap_or(&self.client).kv().get(text(&command["key"])).await?;
+                let entry = self.client_for(command).kv().get(text(&command["key"])).await?;
                 entry.map(|it| json!({ "value": wire::base64(&it.value), "version": it.version })).into()
             }
             "producer" => {
-                let producer = queue.producer().session(text(&command["session"])).open().await?;
-                self.producer.insert(producer).last_seq().into()
+                let producer = match command["session"].as_str() {
+                    Some(session) => queue.producer().session(session),
+                    None => queue.producer(),
+                };
+                self.producer.insert(producer.open().await?).last_seq().into()
             }
             "publish" => self.publish(command).await?,
             "send" => {
@@ -75,7 +81,7 @@ impl Driver {
                 delivery.settle(wire::outcome(command)).await?.into()
             }
             "extend" => self.held[&lease()].extend(millis(&command["by_ms"])).await?.into(),
-            "commit" => self.commit(list(&command["steps"])).await?,
+            "commit" => self.commit(command).await?,
             "request" => queue.request(wire::message(command), wait()).await?,
             "worker" => {
                 self.work(command);
@@ -89,6 +95,10 @@ impl Driver {
             "close" => self.close().await?,
             other => panic!("unknown command {other}"),
         })
+    }
+
+    fn client_for(&self, command: &Value) -> Client {
+        wire::partition(command).map_or_else(|| self.client.clone(), |it| self.client.partition(it))
     }
 
     async fn create(&self, command: &Value) -> Answer {
@@ -143,14 +153,13 @@ impl Driver {
         Ok(described)
     }
 
-    async fn commit(&self, steps: &[Value]) -> Answer {
-        let tx = steps.iter().fold(self.client.transaction(), |tx, step| match text(&step["op"]) {
+    async fn commit(&self, command: &Value) -> Answer {
+        let empty = self.client_for(command).transaction();
+        let tx = list(&command["steps"]).iter().fold(empty, |tx, step| match text(&step["op"]) {
             "ack" => tx.ack(&self.held[&wire::lease(step)]),
             _ => wire::step(&self.client, tx, step),
         });
-        let done = tx.commit().await?;
-        let positions: Vec<_> = done.receipts().map(|receipt| receipt.position).collect();
-        Ok(json!({ "positions": positions, "versions": done.versions }))
+        Ok(wire::committed(&tx.commit().await?))
     }
 
     fn work(&mut self, command: &Value) {
@@ -166,6 +175,9 @@ impl Driver {
         };
         self.worker = Some(match command["saga_next"].as_str().map(str::to_owned) {
             Some(next) => worker.start(move |job| handlers::saga_step(next.clone(), job)),
+            None if command["stubborn"] == true => {
+                worker.start(move |job| handlers::stubborn(jobs.clone(), job))
+            }
             None => worker.start(move |job| handlers::remote(jobs.clone(), job)),
         });
     }

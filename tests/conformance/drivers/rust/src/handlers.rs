@@ -1,6 +1,7 @@
-//! The two handlers that a worker can have.
+//! The handlers that a worker can have.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +27,21 @@ impl Drop for Waiting {
     }
 }
 
+/// Runs [`remote`] in a task of its own, which goes on when the handler is dropped.
+pub(crate) async fn stubborn(jobs: Jobs, job: Job<Value>) -> Result<Handled, String> {
+    let watched = job.clone();
+    let task = tokio::spawn(async move {
+        let mut work = pin!(remote(jobs, job));
+        tokio::select! {
+            biased;
+            handled = &mut work => return handled,
+            () = watched.revoked() => println!("{}", json!({ "cancelled": watched.token })),
+        }
+        work.await
+    });
+    task.await.map_err(|error| error.to_string())?
+}
+
 /// Reports the job, and does what `finish` says.
 pub(crate) async fn remote(jobs: Jobs, job: Job<Value>) -> Result<Handled, String> {
     let (finish, finished) = oneshot::channel();
@@ -48,6 +64,11 @@ pub(crate) async fn remote(jobs: Jobs, job: Job<Value>) -> Result<Handled, Strin
         "result" => job.result(&command["value"]).into(),
         "commit" => steps().into(),
         "commit_inside" => steps().commit().await.map(drop).into(),
+        "try_commit" => {
+            let answer = wire::answer(steps().commit().await.map(|done| wire::committed(&done)));
+            println!("{}", json!({ "tried": answer }));
+            ().into()
+        }
         "forget" => {
             drop(steps());
             ().into()
@@ -63,11 +84,11 @@ pub(crate) async fn remote(jobs: Jobs, job: Job<Value>) -> Result<Handled, Strin
 /// Appends the language to the order's record, and passes the order on.
 pub(crate) async fn saga_step(next: String, job: Job<Value>) -> Result<Transaction, Error> {
     println!("{}", json!({ "job": wire::delivery(&job) }));
-    let (client, key) = (job.client(), text(&job.value["order"]));
+    let (client, key) = (job.local(), text(&job.value["order"]));
     let seen = client.kv().get(key).await?;
     sleep(Duration::from_millis(50)).await;
     let mut record = seen.as_ref().map(|entry| entry.value.to_vec()).unwrap_or_default();
     record.extend(b"rust;");
-    let tx = job.transaction().require_unchanged(key, seen.as_ref()).put(key, record);
-    Ok(tx.publish(&client.queue::<Value>(next), Message::new(job.value.clone())))
+    let tx = client.transaction().require_unchanged(key, seen.as_ref()).put(key, record);
+    Ok(tx.publish(&client.queue::<Value>(next), Message::new(job.value.clone()).key(job.meta.key.clone())))
 }

@@ -7,7 +7,7 @@ mod wire;
 use std::io;
 use std::os::fd::AsFd as _;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::unix::pipe::Receiver;
 
@@ -20,7 +20,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     while let Some(line) = lines.next_line().await? {
         let command: Value = serde_json::from_str(&line)?;
         let result = Box::pin(driver.run(&command)).await;
-        println!("{}", result.map_or_else(|error| wire::failure(&error), |value| json!({ "ok": value })));
+        println!("{}", wire::answer(result));
     }
     Ok(())
 }

@@ -1,12 +1,14 @@
 //! Converts between the protocol's JSON and the client's types. A malformed command panics.
 
+use std::fmt::Debug;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use quorate_client::{
-    Client, Codec, Delivery, Error, Json, Message, Meta, Outcome, Queue, Raw, Reason, Transaction,
+    Client, Codec, Committed, Delivery, Error, Json, Message, MessageStatus, Meta, Outcome, Queue, Raw,
+    Reason, Transaction,
 };
 use serde_json::{Map, Value, json};
 
@@ -130,8 +132,29 @@ pub(crate) fn delivery(delivery: &Delivery<Value>) -> Value {
         "subject": meta.subject,
         "headers": headers,
         "priority": meta.priority,
+        "event": delivery.event::<Value>().expect("an event is JSON"),
     });
     placed(fields, delivery.partition())
+}
+
+pub(crate) fn status(status: Option<MessageStatus>) -> Result<Value, Error> {
+    let Some(status) = status else { return Ok(Value::Null) };
+    Ok(json!({
+        "state": variant(status.state),
+        "attempt": status.attempt,
+        "outcome": status.outcome.map(variant),
+        "result": status.result_json::<Value>()?,
+        "progress": status.progress_json::<Value>()?,
+    }))
+}
+
+fn variant(value: impl Debug) -> String {
+    format!("{value:?}").to_lowercase()
+}
+
+pub(crate) fn committed(done: &Committed) -> Value {
+    let positions: Vec<_> = done.receipts().map(|receipt| receipt.position).collect();
+    json!({ "positions": positions, "versions": done.versions })
 }
 
 pub(crate) fn outcome(command: &Value) -> Outcome {
@@ -158,8 +181,17 @@ pub(crate) fn step(client: &Client, tx: Transaction, step: &Value) -> Transactio
             let [index, of] = ["index", "of"].map(|name| step[name].as_u64().unwrap_or_default() as u32);
             tx.fan_in(key, (index, of), &queue(client, step), message(&step["message"]))
         }
+        "wait_for_event" => {
+            let timeout = millis(&step["timeout_ms"]).expect("a timeout");
+            tx.wait_for_event(key, timeout, &queue(client, step), message(&step["message"]))
+        }
+        "signal" => tx.signal(key, &step["value"]),
         other => panic!("unknown step {other}"),
     }
+}
+
+pub(crate) fn answer(result: Result<Value, Error>) -> Value {
+    result.map_or_else(|error| failure(&error), |value| json!({ "ok": value }))
 }
 
 pub(crate) fn failure(error: &Error) -> Value {
