@@ -11,7 +11,6 @@ from harness.entries import Apart, Needs, everywhere
 from harness.layout import Layout
 from harness.queue import Queue
 
-pytestmark = pytest.mark.outage
 Start = Callable[..., Driver]
 BY_ID = Apart("an id may be in any partition")
 

@@ -217,7 +217,9 @@ def lose_a_race(client: Driver, queue: Queue, outcome: str = "commit") -> dict[s
 
 
 @row("meets a *conflict*")
-@pytest.mark.parametrize("outcome", COMMITS)
+@pytest.mark.parametrize(
+    "outcome", [pytest.param("commit", marks=pytest.mark.layouts(quota=Needs("finish"))), "commit_inside"]
+)
 @everywhere
 def test_a_conflict_fails_only_if_nothing_changed(layout: Layout, client: Driver, outcome: str) -> None:
     source, target = working(layout, client, 2), layout.queue()

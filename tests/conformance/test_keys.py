@@ -7,9 +7,8 @@ from harness.entries import Apart, Needs, everywhere
 from harness.layout import KEYS, Layout
 from harness.queue import Queue
 
-pytestmark = pytest.mark.outage
 
-
+@pytest.mark.outage
 @everywhere(quota=Needs("finish"))
 def test_steps_that_change_the_key_arrive_once_and_in_order(layout: Layout, client: Driver) -> None:
     orders, ledger = layout.spread(order="key"), layout.spread(order="key")
@@ -52,6 +51,7 @@ def check_spread(client: Driver, queue: Queue, count: int) -> None:
 
 
 @pytest.mark.parametrize("named", [False, True])
+@pytest.mark.outage
 @everywhere(quota=Needs("publish"))
 def test_published_messages_without_keys_are_spread(layout: Layout, client: Driver, named: bool) -> None:
     queue = layout.spread()

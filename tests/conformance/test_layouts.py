@@ -13,7 +13,6 @@ from harness.matrix import site_of
 SHARDS = {"plain": [0], "shard": [1], "partitioned": [1, 2, 1, 2], "down": [1, 2, 1, 3], "quota": [0]}
 
 
-@pytest.mark.outage
 @everywhere(quota=Needs("finish"))
 def test_a_step_crosses_what_the_layout_claims(
     layout: Layout, client: Driver, request: pytest.FixtureRequest

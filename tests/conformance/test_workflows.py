@@ -9,7 +9,6 @@ from harness.entries import Needs, everywhere
 from harness.layout import Layout
 from harness.queue import Queue
 
-pytestmark = pytest.mark.outage
 Start = Callable[..., Driver]
 
 
@@ -39,6 +38,7 @@ def received(client: Driver, queue: Queue, count: int) -> dict[str, object]:
     return dict(pick(it, "value", "event") for it in deliveries)
 
 
+@pytest.mark.outage
 @everywhere(quota=Needs("finish"))
 def test_a_fan_in_joins_children_on_different_queues(layout: Layout, start: Start, language: str) -> None:
     stock, fraud, ready = orders(layout), orders(layout, partitions=0), layout.spread()

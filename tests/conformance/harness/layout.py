@@ -87,7 +87,7 @@ class Layout:
 
     @contextmanager
     def healthy(self) -> Iterator[None]:
-        """Lifts the obstacle and waits for what it held up. Meanwhile the harness sees every partition."""
+        """Lifts the obstacle and waits for what it held up. Meanwhile every partition is available."""
         self.lift()
         self.await_arrivals()
         self.is_healthy = True

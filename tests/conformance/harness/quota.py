@@ -20,6 +20,8 @@ STORING = ("create", "publish", "send", "commit", "request")
 STORING_STEPS = ("publish", "put", "fan_in", "wait_for_event", "signal")
 REFUSALS = re.compile(r'^quorate_refused_calls_total\{.*reason="(\w+)".*\} (\d+)', re.M)
 REFUSED = object()
+# Each costs two changes of the quota, which would starve a scenario under load.
+REFUSALS_MAX = 20
 
 
 class AtQuota(Layout):
@@ -38,14 +40,14 @@ class AtQuota(Layout):
 
     @contextmanager
     def scenario(self, entry: Entry) -> Iterator[None]:
-        self.refused: set[str] = set()
+        self.refused: list[str] = []
         self.stays_lifted = False
         with super().scenario(entry):
             yield
 
     def check(self) -> None:
         expected = self.entry.ops if isinstance(self.entry, Needs) else set()
-        assert self.refused == expected, "the commands that needed quota differ from the entry"
+        assert set(self.refused) == expected, "the commands that needed quota differ from the entry"
 
     def set_imposed(self, is_imposed: bool) -> None:
         with self.lock:
@@ -75,6 +77,7 @@ class AtQuota(Layout):
             answer = self.attempt(driver, command)
             if answer is not REFUSED:
                 return answer
+            self.stays_lifted = len(self.refused) >= REFUSALS_MAX
             self.lift()
             driver.write(command)
             return driver.answer()
@@ -113,7 +116,7 @@ class AtQuota(Layout):
             assert it["details"]["what"] in it["message"]
             assert "quota" in it["action"]
         assert self.contents() == before, "a refused command stored something"
-        self.refused.add(command["op"])
+        self.refused.append(command["op"])
         return REFUSED
 
     def hold_step(self, driver: Driver, command: Json) -> None:
@@ -129,7 +132,7 @@ class AtQuota(Layout):
         if until("a step that waits for quota", decided)["QUOTA_REACHED"] == 0:
             return  # it was rejected for another cause, which the scenario checks
         assert self.contents() == before, "a refused step stored something"
-        self.refused.add("finish")
+        self.refused.append("finish")
         self.freeze()
 
     def contents(self) -> tuple[int, ...]:

@@ -102,7 +102,7 @@ class ShardDown(InShard):
 
     def impose(self) -> None:
         with self.lock:
-            if self.data_node.is_up:
+            if self.data_node.is_up and not self.is_healthy:
                 self.data_node.kill()
                 until("the loss of the shard", lambda: not self.is_last_readable())
 

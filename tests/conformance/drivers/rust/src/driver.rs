@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_client::{
-    Client, Consumer, Delivery, DeliveryOrder, Error, Pending, Producer, QueueSettings, ReceiveError,
+    Client, Consumer, Delivery, DeliveryOrder, Error, Producer, QueueSettings, ReceiveError,
     SubscriptionSettings, Working,
 };
 use serde_json::{Value, json};
@@ -128,13 +128,8 @@ impl Driver {
             sent.push(producer.send(wire::message(message)).await);
         }
         for pending in sent {
-            let partition = pending.as_ref().ok().and_then(Pending::partition);
-            results.push(match async { pending?.await }.await {
-                Ok(it) => {
-                    wire::placed(json!({ "position": it.position, "duplicate": it.duplicate }), partition)
-                }
-                Err(error) => wire::failure(&error),
-            });
+            let receipt = async { wire::receipt(pending?).await }.await;
+            results.push(receipt.unwrap_or_else(|error| wire::failure(&error)));
         }
         Ok(results.into())
     }

@@ -7,8 +7,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use quorate_client::{
-    Client, Codec, Committed, Delivery, Error, Json, Message, MessageStatus, Meta, Outcome, Queue, Raw,
-    Reason, Transaction,
+    Client, Codec, Committed, Delivery, Error, Json, Message, MessageStatus, Meta, Outcome, Pending, Queue,
+    Raw, Reason, Transaction,
 };
 use serde_json::{Map, Value, json};
 
@@ -135,6 +135,11 @@ pub(crate) fn delivery(delivery: &Delivery<Value>) -> Value {
         "event": delivery.event::<Value>().expect("an event is JSON"),
     });
     placed(fields, delivery.partition())
+}
+
+pub(crate) async fn receipt(mut pending: Pending) -> Result<Value, Error> {
+    let receipt = (&mut pending).await?;
+    Ok(placed(json!({ "position": receipt.position, "duplicate": receipt.duplicate }), pending.partition()))
 }
 
 pub(crate) fn status(status: Option<MessageStatus>) -> Result<Value, Error> {
