@@ -209,13 +209,22 @@ impl Namespaces {
         }
     }
 
-    /// Returns the shards that hold a namespace, one for each partition. An unknown name is in shard 0.
+    /// Returns the shard that holds a namespace's partition 0. An unknown name is in shard 0.
     ///
     /// # Errors
     /// [`Error::NoLeader`] if no endpoint responds within the client's timeout.
     pub async fn locate(&self, name: &str) -> Result<Vec<u32>, Error> {
         let found = self.calls.read_anywhere(v1::LocateRequest { namespace: name.to_owned() }).await?;
         Ok(found.shards.into_iter().map(|location| location.shard).collect())
+    }
+
+    /// Returns the shards of a namespace's partitions that have no leader, as far as one node knows. It is
+    /// always empty in a cluster without data shards.
+    ///
+    /// # Errors
+    /// Same as [`Namespaces::locate`].
+    pub async fn leaderless_shards(&self, name: &str) -> Result<Vec<u32>, Error> {
+        Ok(self.calls.read_anywhere(v1::LocateRequest { namespace: name.to_owned() }).await?.leaderless)
     }
 
     /// Replaces a namespace's quotas if its revision equals `revision`; `None` skips the check. Returns the

@@ -15,6 +15,7 @@ use quorate_raft::{End, Fatal, Formation, Founding, Joiner, Place, TakenIn};
 use quorate_simpoint::{Bug, buggify, planted};
 use quorate_storage::data_dir::{Contents, DataDir};
 use quorate_storage::identity::Identity;
+use quorate_storage::left_out;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -144,7 +145,9 @@ impl Node {
             tasks.push(until(&started.draining, backups.run(base.service.clone(), shard)));
         }
         let removal = end.clone();
-        tasks.push(until(&base.stop, async move { removal.because(directory.keep_reporting(&me).await) }));
+        let root = dir.path().to_owned();
+        let reporting = async move { removal.because(directory.keep_reporting(&me, &root).await) };
+        tasks.push(until(&base.stop, reporting));
         let servers = std::mem::take(&mut *started.servers.lock());
         let gateways = std::mem::take(&mut *started.gateways.lock()).into();
         Ok(Self { base, first, end, draining: started.draining.clone(), servers, tasks, gateways, _dir: dir })
@@ -226,6 +229,14 @@ fn until(stop: &CancellationToken, task: impl Future<Output = ()> + Send + 'stat
 }
 
 fn open_dir(config: &Config, parts: &Components) -> Result<DataDir, StartError> {
+    if left_out::is_to_rejoin(&config.data_dir) {
+        let aside = left_out::set_aside(&config.data_dir)?;
+        tracing::warn!(
+            "a recovery left this node out: it keeps its data shards and rejoins as a new member; its former \
+             replica of shard 0 is in {}",
+            aside.display()
+        );
+    }
     let open = if parts.first_backup.is_some() { DataDir::open_to_restore } else { DataDir::open };
     let dir = match open(&config.data_dir) {
         Err(problem) if config.rejoin && problem.is_loss() => return Err(set_aside(config, &problem)),
@@ -349,7 +360,9 @@ async fn resolve_identity(
             false => Err(StartError::OtherName { found: identity.name, name: config.name.clone() }),
         };
     }
-    if config.bootstrap.is_empty() && config.join.is_empty() {
+    // The nodes that the settings name may be those that a recovery has lost.
+    let seeds = [left_out::seeds(dir.path()), config.seeds()].concat();
+    if config.bootstrap.is_empty() && seeds.is_empty() {
         return Err(StartError::NoCluster);
     }
     // Whoever had data founds nothing: it would be a cluster that forgot.
@@ -371,11 +384,11 @@ async fn resolve_identity(
         Founding::Found => TakenIn { cluster_id: parts.random.id(), node_id: 1, joined_at: 0 },
         Founding::Adopted { .. } if parts.first_backup.is_some() => {
             let problem = "cannot restore: the first --bootstrap node is creating an empty cluster; \
-                           start all nodes with empty data directories and --restore-from";
+                           start all nodes with new data directories and --restore-from";
             return Err(StartError::Restore(problem.into()));
         }
         Founding::Adopted { cluster_id, node_id } => TakenIn { cluster_id, node_id, joined_at: 0 },
-        Founding::Late => join(config, parts, started, formation.incarnation).await?,
+        Founding::Late => join(parts, started, formation, &seeds).await?,
     };
     let identity = Identity {
         format_version: quorate_storage::identity::FORMAT,
@@ -386,29 +399,30 @@ async fn resolve_identity(
         joined_at,
         voted: false,
     };
+    left_out::clear(dir.path())?;
     dir.create(identity.clone())?;
     Ok(identity)
 }
 
 /// Asks the cluster to take this node in.
 async fn join(
-    config: &Config,
     parts: &Components,
     started: &Started,
-    incarnation: [u8; 16],
+    formation: &Formation,
+    seeds: &[String],
 ) -> Result<TakenIn, StartError> {
     tracing::info!("requesting to join the cluster as a new member");
     let Place { peer_addr, client_addr } = started.place.clone();
     let joiner = Joiner {
-        name: config.name.clone(),
-        incarnation,
+        name: formation.name.clone(),
+        incarnation: formation.incarnation,
         peer_addr,
         client_addr,
         versions: parts.versions,
         transport: parts.transport.clone(),
         shard: None,
     };
-    Ok(joiner.join(&config.seeds()).await?)
+    Ok(joiner.join(seeds).await?)
 }
 
 /// Puts data that cannot be used out of the way, for a node that is to come back as a new member.

@@ -4,12 +4,12 @@
 //! not rejoin, because its pod may be about to be deleted. A newly created pod means that the node is wanted
 //! again. To distinguish the two cases, a member records its pod UID in the data directory.
 
-use quorate_storage::{DataDir, Error};
+use quorate_storage::{DataDir, Error, left_out};
 
 use crate::config::Config;
 
-/// For a node that was removed and has been shut down: clears its directory if it was a member in another
-/// pod. Returns whether it did: started again, the node joins as a new member.
+/// For a node that was removed and has been shut down: clears its replica of shard 0 if it was a member in
+/// another pod. Returns whether it did: started again, the node joins as a new member.
 ///
 /// # Errors
 /// The directory cannot be cleared.
@@ -18,7 +18,12 @@ pub fn begin_anew(config: &Config) -> Result<bool, Error> {
     if DataDir::pod(&config.data_dir).as_ref() == Some(uid) {
         return Ok(false);
     }
-    DataDir::discard(&config.data_dir)?;
+    if left_out::is_marked(&config.data_dir) {
+        let aside = left_out::set_aside(&config.data_dir)?;
+        tracing::warn!("moved the data that the recovery left out to {}", aside.display());
+    } else {
+        DataDir::discard(&config.data_dir)?;
+    }
     tracing::info!("this node was removed while running in a previous pod; rejoining as a new member");
     Ok(true)
 }

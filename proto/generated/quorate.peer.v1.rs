@@ -39,7 +39,7 @@ pub struct ReplicaReport {
     #[prost(uint64, tag = "6")]
     pub bytes: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportResponse {
     /// Revision of the catalogue; 0 if the responder does not lead.
     #[prost(uint64, tag = "1")]
@@ -50,6 +50,27 @@ pub struct ReportResponse {
     /// The caller is a data node that was removed.
     #[prost(bool, tag = "3")]
     pub removed: bool,
+    /// The sizes that the leader plans with.
+    #[prost(message, repeated, tag = "4")]
+    pub nodes: ::prost::alloc::vec::Vec<NodeSpace>,
+    #[prost(message, repeated, tag = "5")]
+    pub shards: ::prost::alloc::vec::Vec<ShardSize>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeSpace {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Disk space above its reserve.
+    #[prost(uint64, tag = "2")]
+    pub free_bytes: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ShardSize {
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    /// Size of its log and state.
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FetchRequest {

@@ -10695,9 +10695,13 @@ pub struct LocateRequest {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LocateResponse {
-    /// One for each partition of the namespace.
+    /// The shard of the namespace, or of the partition that the request names.
     #[prost(message, repeated, tag = "1")]
     pub shards: ::prost::alloc::vec::Vec<Location>,
+    /// The shards of all its partitions that have no known leader. Always empty in
+    /// a cluster without data shards.
+    #[prost(uint32, repeated, tag = "2")]
+    pub leaderless: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Location {
@@ -10773,6 +10777,9 @@ pub struct ShardInfo {
     /// How many more voters can fail before the shard stops; negative if it has.
     #[prost(sint32, tag = "10")]
     pub tolerance: i32,
+    /// Why a replica that has to move cannot; empty if nothing is in the way.
+    #[prost(string, tag = "11")]
+    pub blocked: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PlannedMove {

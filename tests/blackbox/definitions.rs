@@ -102,3 +102,25 @@ fn import_applies_grants_without_locking_anyone_out() {
     assert!(!exported.to_string().contains("laptop"));
     assert_eq!(import(&cluster, &exported.to_string(), &as_ada).ok().stdout, "");
 }
+
+#[test]
+fn import_refuses_what_a_partitioned_queue_cannot_have_before_any_change() {
+    let cluster = Cluster::start(1, &[]);
+    for (setting, named) in [
+        ("subscriptions: {default: {limits: {rate: 5}}}", "rate"),
+        ("subscriptions: {audit: {limits: {max-concurrency: 1}}}", "max-concurrency"),
+        ("subscriptions: {audit: {order: total}}", "total order"),
+        ("options: {auto-delete: true}", "auto-delete"),
+        ("options: {expires: 1h}", "expires"),
+        ("options: {single-active: true}", "single-active"),
+        ("options: {zero-length: true}", "ready-limit"),
+        ("options: {dead-letter-exchange: dead}", "dead-letter-exchange"),
+    ] {
+        let file =
+            format!("namespaces: {{shop: {{partitions: 2, queues: {{q: {{partitions: 2, {setting}}}}}}}}}");
+        for flags in [&["--dry-run"][..], &[]] {
+            import(&cluster, &file, flags).fails(1, &["shop/q", "a partitioned queue cannot have", named]);
+        }
+    }
+    assert_eq!(run(&cluster, "shard list -o json").ok().lines().len(), 1);
+}

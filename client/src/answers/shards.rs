@@ -68,6 +68,8 @@ pub struct ShardInfo {
     pub state_bytes: u64,
     /// How many more voters can fail; negative if the shard has no quorum.
     pub tolerance: i32,
+    /// Why a replica that has to move cannot.
+    pub blocked: Option<String>,
 }
 
 /// A step of balancing in a [`Layout`].
@@ -118,6 +120,7 @@ impl Layout {
             lag_entries: it.lag_entries,
             state_bytes: it.state_bytes,
             tolerance: it.tolerance,
+            blocked: some(it.blocked),
         };
         let step = |v1::PlannedMove { shard, from, to, leadership }| PlannedMove {
             shard,

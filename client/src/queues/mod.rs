@@ -131,7 +131,12 @@ impl Queues {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`; [`Error::NoLeader`].
     pub async fn list(&self) -> Result<Vec<QueueInfo>, Error> {
-        self.list_details().await?.into_iter().map(QueueDetails::complete).collect()
+        let mut all = self.list_details().await?;
+        // A queue that is being created or deleted only has no statistics.
+        for details in &mut all {
+            details.unavailable.retain(|(_, error)| error.reason() != Some(&Reason::UnknownQueue));
+        }
+        all.into_iter().map(QueueDetails::complete).collect()
     }
 
     /// Returns a queue with its settings and statistics.

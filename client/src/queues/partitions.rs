@@ -9,7 +9,7 @@ use super::{Queues, create_request};
 use crate::answers::{CreatedQueue, QueueDetails, QueueStat, StatDetails};
 use crate::backoff::Backoff;
 use crate::calls::Caller;
-use crate::error::{Error, Reason};
+use crate::error::{Error, Reason, Refusal};
 use crate::namespaces::Namespaces;
 use crate::partitioned::{count, each, patiently, read_all};
 use crate::settings::{NewQueue, QueueSettings, SubscriptionSettings};
@@ -135,6 +135,7 @@ impl Queues {
     }
 
     /// [`Queues::list`] with the numbers of partitions. It succeeds even if some of them do not respond.
+    /// A partition that lacks a queue is unavailable with the reason `UNKNOWN_QUEUE`.
     ///
     /// # Errors
     /// Same as [`Queues::list`].
@@ -143,11 +144,12 @@ impl Queues {
         let partitions = all.iter().map(|details| self.to_sum(details)).max().unwrap_or(0);
         for (partition, list) in (0..).zip(join_all(each(&self.calls, partitions).map(listed)).await) {
             for details in all.iter_mut().filter(|details| partition < details.partitions) {
-                let stat = list.as_ref().map(|list| {
-                    let found = list.binary_search_by(|other| other.queue.name.cmp(&details.queue.name));
-                    list[found.ok()?].queue.stat
+                let name = &details.queue.name;
+                let stat = list.as_ref().map_err(Error::clone).and_then(|list| {
+                    let found = list.binary_search_by(|other| other.queue.name.cmp(name));
+                    found.map(|at| list[at].queue.stat).map_err(|_| lacking(name, partition))
                 });
-                details.add(partition, stat.map_err(Error::clone));
+                details.add(partition, stat);
             }
         }
         Ok(all)
@@ -194,6 +196,18 @@ impl Queues {
     fn to_sum(&self, details: &QueueDetails) -> u32 {
         if self.calls.bound().is_some() { 0 } else { details.partitions }
     }
+}
+
+fn lacking(queue: &str, partition: u32) -> Error {
+    Error::Refused(Refusal {
+        reason: Reason::UnknownQueue,
+        message: format!("partition {partition} lacks the queue {queue:?}"),
+        action: "if that lasts, as after restoring a shard, set the queue's number of partitions again"
+            .into(),
+        retry: false,
+        details: [("queue", queue)].into_iter().collect(),
+        unmet: None,
+    })
 }
 
 /// The queues as one partition lists them.

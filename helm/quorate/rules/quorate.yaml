@@ -154,7 +154,7 @@ groups:
       - alert: QuorateShardStuck
         # A long rebalance is not stuck while new replicas keep appearing.
         expr: |
-          max by (job, namespace, state) (quorate_shards{state=~"moving|forming"}) > 0
+          max by (job, namespace, state) (quorate_shards{state=~"moving|forming|blocked"}) > 0
           unless on (job, namespace) (quorate_leader unless quorate_leader offset 30m)
         for: 30m
         keep_firing_for: 2m

@@ -88,6 +88,10 @@ pub(super) fn adapted(mut failure: Failure, typed: &Typed<'_>) -> Failure {
         Some("UNKNOWN_NAMESPACE") if hidden.is_some() => {
             Some("check --namespace and --partition; `quorate namespace list` shows the partitions".into())
         }
+        // Such a command can consist of several requests, and the later ones were not made.
+        Some("IN_TRANSIT") if matches!(typed.subcommand[..], ["import"] | ["queue" | "sub", "create" | "update"]) => {
+            Some("run the command again when all partitions are available, to complete it; that is safe".into())
+        }
         Some("QUEUE_EXISTS") => failure.details.get("queue").map(quoted).map(|name| match can_change(&failure.details) {
             true => format!("`quorate queue show {name}` shows its settings; change them with `quorate queue update`, or choose another name"),
             false => "choose another name, or delete the queue first: this setting is fixed when a queue is created".into(),

@@ -82,7 +82,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Policies(options) => list(&options).await,
         Cmd::DeletePolicy { name, options } => {
             let removed = [name.clone()];
-            let changed = change_policies(&options.client()?, &removed, &[]).await.map_err(failed)?;
+            let changed = change_policies(&options.connect().await?, &removed, &[]).await.map_err(failed)?;
             match options.output {
                 Format::Json => print_json(&json!({ "name": name, "changed": changed })),
                 Format::Table => {
@@ -100,7 +100,7 @@ pub(super) fn failed(problems: impl AsRef<[String]>) -> Failure {
 async fn list(options: &Options) -> Result<(), Failure> {
     let mut out = table(&["NAME", "PATTERN", "APPLIES TO", "PRIORITY", "DEFINITION"]);
     let text = |value: &serde_json::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    for policy in policies(&options.client()?).await.map_err(|why| failed([why.to_string()]))? {
+    for policy in policies(&options.connect().await?).await.map_err(|why| failed([why.to_string()]))? {
         let policy = json!(policy);
         if options.output == Format::Json {
             print_json(&policy)?;
@@ -123,7 +123,7 @@ async fn import(args: Import) -> Result<(), Failure> {
     let definitions = read(&args.file).map_err(|why| {
         Failure::usage(why, "correct it, or pass the file that `rabbitmqctl export_definitions` writes")
     })?;
-    let imported = definitions.import(&args.options.client()?, args.dry_run).await;
+    let imported = definitions.import(&args.options.connect().await?, args.dry_run).await;
     imported.map_err(failed)?.iter().chain(&definitions.warnings()).for_each(|warning| warn(warning));
     let ([exchanges, queues, bindings], done) =
         (definitions.counts(), if args.dry_run { "checked" } else { "imported" });

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::Failure;
 use super::options::Options;
+use super::outage::Needs;
 use super::output::{Format, print_json, print_table};
 use super::partition::{labelled, namespace_text};
 use super::table::table;
@@ -37,7 +38,7 @@ pub(super) struct Args {
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let since = args.since.and_then(|since| since.duration_since(UNIX_EPOCH).ok()).map_or(0, ms);
-    let cluster = args.options.client()?.cluster();
+    let cluster = args.options.connect_to(Needs::Shard(0)).await?.cluster();
     let mut shards: BTreeSet<u32> = cluster.status().await?.iter().map(|replica| replica.shard).collect();
     shards.insert(0);
     let read = async |id: u32| (id, cluster.shard(id).audit(since, args.by.as_deref()).await);

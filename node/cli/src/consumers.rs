@@ -25,7 +25,7 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
-    let client = of.client()?;
+    let client = of.connect().await?;
     let look = async |frame: &mut Frame| {
         let parts = of.parts(&client).await?;
         let ask = async |client: &Client| client.subscriptions(&of.queue).consumers(&of.sub).await;

@@ -9,6 +9,7 @@ use serde_json::json;
 use super::Failure;
 use super::context_file::{Context, Contexts, directory, path_text, unknown};
 use super::options::Options;
+use super::outage::Needs;
 use super::output::{Format, print_json, print_line, print_table};
 use super::secret::To;
 use super::table::table;
@@ -128,7 +129,7 @@ fn list(all: &Contexts, format: Format) -> Result<(), Failure> {
 /// Exchanges a password for a token that ends by itself, and uses it from now on.
 pub(super) async fn login(args: Login) -> Result<(), Failure> {
     let Login { ttl, options } = args;
-    let users = options.client()?.users();
+    let users = options.connect_to(Needs::Shard(0)).await?.users();
     let Some((me, _)) = users.who_am_i().await? else {
         return Err(Failure::new(
             "authentication is disabled because the cluster has no users",

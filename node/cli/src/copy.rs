@@ -63,7 +63,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         ));
     }
     let mut stop = Stop::listen()?;
-    let client = args.options.client()?;
+    let client = args.options.connect().await?;
     let progress_key = progress_key(&args)?;
     let parts = tokio::select! {
         biased;

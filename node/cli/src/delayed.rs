@@ -94,12 +94,12 @@ pub(super) struct Reschedule {
 pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
         Cmd::Cancel(args) => {
-            let part = args.part.bind(&args.options.client()?, &args.queue).await?;
+            let part = args.part.bind(&args.options.connect().await?, &args.queue).await?;
             part.client.queues().cancel(&args.queue, args.message.which()).await?;
             done(&args.queue, &part, &args.message, "cancelled", &args.options)
         }
         Cmd::Reschedule(args) => {
-            let part = args.part.bind(&args.options.client()?, &args.queue).await?;
+            let part = args.part.bind(&args.options.connect().await?, &args.queue).await?;
             let now = UNIX_EPOCH + Duration::from_millis(now_ms());
             let at = args.at.unwrap_or_else(|| now + args.delay.unwrap_or_default());
             part.client.queues().reschedule(&args.queue, args.message.which(), at).await?;

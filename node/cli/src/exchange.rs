@@ -132,9 +132,9 @@ impl Bind {
 pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
         Cmd::Create(args) => create(args).await,
-        Cmd::List(options) => list(&options.client()?.topology().exchanges().await?, options.output),
+        Cmd::List(options) => list(&options.connect().await?.topology().exchanges().await?, options.output),
         Cmd::Show(Named { exchange, options }) => {
-            let topology = options.client()?.topology();
+            let topology = options.connect().await?.topology();
             print_bindings(&topology.bindings_from(&exchange).await?, options.output)?;
             for Binding { target, key, .. } in topology.stopped_bindings(&exchange).await? {
                 super::output::warn(&format!(
@@ -145,7 +145,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             Ok(())
         }
         Cmd::Bind(args) => {
-            let topology = args.options.client()?.topology();
+            let topology = args.options.connect().await?.topology();
             if !args.header.is_empty()
                 && topology.exchange(&args.exchange).await?.kind != ExchangeKind::Headers
             {
@@ -155,7 +155,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             print_done(&args.target, "is bound", args.options.output)
         }
         Cmd::Unbind(args) => {
-            let topology = args.options.client()?.topology();
+            let topology = args.options.connect().await?.topology();
             // Bindings that differ only in their labels route alike, so all of them go.
             let is_it = |one: &Binding| {
                 let mut plain = one.clone();
@@ -180,7 +180,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             print_done(&args.target, "is unbound", args.options.output)
         }
         Cmd::Delete(Named { exchange, options }) => {
-            options.client()?.topology().remove_exchange(&exchange, false).await?;
+            options.connect().await?.topology().remove_exchange(&exchange, false).await?;
             print_done(&exchange, "was deleted", options.output)
         }
     }
@@ -189,7 +189,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
 async fn create(
     Create { kind, alternate, named: Named { exchange: name, options } }: Create,
 ) -> Result<(), Failure> {
-    let (topology, mut exchange) = (options.client()?.topology(), Exchange::new(&name, kind));
+    let (topology, mut exchange) = (options.connect().await?.topology(), Exchange::new(&name, kind));
     exchange.alternate.clone_from(&alternate);
     topology.declare_exchange(exchange).await?;
     warn_if_missing(&topology, alternate.as_deref()).await;

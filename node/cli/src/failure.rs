@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use quorate_client::{Details, Error};
+use quorate_client::{Details, EndpointAnswer, Error, Reason};
 use serde_json::{Value, json};
 
 use super::output::{Format, json_line};
@@ -25,6 +25,8 @@ pub struct Failure {
     pub meant: Vec<String>,
     /// Whether the same command may succeed later without a change.
     pub retry: bool,
+    /// A node answered, but a request ran out of time. A shard may be down.
+    pub has_waited: bool,
     /// 1 refused or failed, 2 wrong usage, 3 ran out of time, 4 no leader or no connection; a node has three
     /// more: see [`crate`].
     pub code: u8,
@@ -35,7 +37,16 @@ impl Failure {
     pub fn new(what: impl Into<String>, action: impl Into<String>) -> Self {
         let (what, action) = (what.into(), action.into());
         let details = Details::default();
-        Self { what, action, reason: None, details, meant: Vec::new(), retry: false, code: 1 }
+        Self {
+            what,
+            action,
+            reason: None,
+            details,
+            meant: Vec::new(),
+            retry: false,
+            has_waited: false,
+            code: 1,
+        }
     }
 
     /// Wrong usage.
@@ -125,12 +136,25 @@ impl From<Error> for Failure {
             error if error.is_out_of_time() => 3,
             _ => 1,
         };
-        let shown = match &error {
-            Error::Refused(refusal) => format!(" ({})", refusal.reason),
-            _ => String::new(),
+        let cause = match &error {
+            Error::Unknown { cause } => cause,
+            error => error,
+        };
+        let what = match (&error, cause) {
+            (Error::Refused(refusal), _) => format!("{refusal} ({})", refusal.reason),
+            // Its outcome is known: it is committed.
+            (_, Error::Refused(refusal)) if refusal.reason == Reason::InTransit => {
+                format!("{refusal} ({})", refusal.reason)
+            }
+            _ => error.to_string(),
+        };
+        let has_waited = match cause {
+            Error::NoLeader { answers, .. } => answers.iter().any(is_from_node),
+            cause => cause.is_out_of_time(),
         };
         Self {
-            what: format!("{error}{shown}"),
+            what,
+            has_waited,
             action: action(&error),
             reason: error.reason().map(ToString::to_string),
             details: error.details().cloned().unwrap_or_default(),
@@ -141,10 +165,22 @@ impl From<Error> for Failure {
     }
 }
 
+/// Whether a node gave this answer, so that a cluster is running. Only a node can have named a data shard.
+fn is_from_node(EndpointAnswer { answer, .. }: &EndpointAnswer) -> bool {
+    const SIGNS: [&str; 5] =
+        ["has no quorum", "has no known leader", "is not the leader", "returned ", "(shard "];
+    SIGNS.iter().any(|sign| answer.contains(sign))
+}
+
 /// What to do, where the command line knows more than the client.
 fn action(error: &Error) -> String {
     match error {
         Error::Config(_) => "correct that option; see --help for valid values".into(),
+        Error::NoLeader { answers, .. } if answers.iter().any(is_from_node) => {
+            "see `quorate cluster status`. A majority of the nodes must be able to reach each other, and this \
+             machine must be able to reach the leader's --advertise-client-addr"
+                .into()
+        }
         Error::NoLeader { .. } => {
             "if no cluster is running, start one with `quorate dev`. Otherwise check --endpoint (or \
              QUORATE_ENDPOINT). A majority of the nodes must be able to reach each other, and this machine \
@@ -165,6 +201,20 @@ mod tests {
     use super::*;
     use quorate_client::{Reason, Refusal};
     use std::time::Duration;
+
+    #[test]
+    fn a_committed_request_is_not_called_unknown() {
+        let cause = Box::new(Error::Refused(Refusal {
+            reason: Reason::InTransit,
+            message: "the request is committed".into(),
+            action: String::new(),
+            retry: true,
+            details: Details::default(),
+            unmet: None,
+        }));
+        let failure = Failure::from(Error::Unknown { cause });
+        assert_eq!((&*failure.what, failure.code), ("the request is committed (IN_TRANSIT)", 3));
+    }
 
     #[test]
     fn each_error_kind_maps_to_its_exit_code() {

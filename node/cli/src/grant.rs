@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use super::Failure;
 use super::options::Options;
+use super::outage::Needs;
 use super::output::{print_done, warn};
 
 #[derive(clap::Subcommand)]
@@ -64,7 +65,7 @@ impl Of {
 
 pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     let (Cmd::Add(args) | Cmd::Remove(args)) = &subcommand;
-    let client = args.options.client()?;
+    let client = args.options.connect_to(Needs::Shard(0)).await?;
     let grant =
         Grant { resource: args.of.resource(), ..Grant::queue(&args.pattern, args.permissions.clone()) };
     let what = match &subcommand {

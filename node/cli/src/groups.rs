@@ -28,7 +28,7 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
-    let client = args.watch.client(&args.options)?;
+    let client = args.watch.connect(&args.options).await?;
     let look = async |frame: &mut Frame| {
         let (offsets, more) = client.queues().kafka_offsets(args.group.as_deref()).await?;
         let mut out = table(&["GROUP", "TOPIC", "PARTITION", "OFFSET", "END", "LAG"]);

@@ -49,7 +49,10 @@ enum Check {
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
-    let client = args.options.client()?;
+    let client = match args.check {
+        Check::Parked => args.options.connect().await?,
+        _ => args.options.client()?,
+    };
     let (problems, action) = match args.check {
         Check::Parked => {
             (parked(&client).await?, "see `quorate parked list`, then redrive or discard the messages")

@@ -150,7 +150,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
         Cmd::Get(args) => get(args).await,
         Cmd::List(args) => {
-            let client = args.watch.client(&args.options)?;
+            let client = args.watch.connect(&args.options).await?;
             let look = async |frame: &mut Frame| {
                 let parts = args.part.each(&client).await?;
                 let mut out = table(&["KEY", "VERSION", "EXPIRES", "VALUE"]).partitioned(&parts);
@@ -162,7 +162,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             args.watch.show(&args.options, look).await
         }
         Cmd::Put(args) => {
-            let transaction = args.part.bind(args.options.client()?).await.transaction();
+            let transaction = args.part.bind(args.options.connect().await?).await.transaction();
             let transaction = transaction.put_for(&args.key, args.value, args.ttl);
             write(transaction, &args.key, args.if_version, "written", args.options.output).await
         }
@@ -175,7 +175,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                 ));
             }
             let mut deleted = 0;
-            for part in part.each(&options.client()?).await? {
+            for part in part.each(&options.connect().await?).await? {
                 deleted += part.client.kv().delete_prefix(&key).await.map_err(|why| part.failed(why))?;
             }
             match options.output {
@@ -184,11 +184,12 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             }
         }
         Cmd::Delete(args) => {
-            let transaction = args.part.bind(args.options.client()?).await.transaction().delete(&args.key);
+            let transaction =
+                args.part.bind(args.options.connect().await?).await.transaction().delete(&args.key);
             write(transaction, &args.key, args.if_version, "deleted", args.options.output).await
         }
         Cmd::Wait(args) => {
-            let kv = args.part.bind(args.options.client()?).await.kv();
+            let kv = args.part.bind(args.options.connect().await?).await.kv();
             let found = kv.wait(&args.key, args.since, args.at_most).await?;
             if found.as_ref().map_or(0, |found| found.version) == args.since {
                 let what = format!("timed out waiting for the key {:?} to change", args.key);
@@ -223,7 +224,7 @@ async fn write(
 }
 
 async fn get(args: Get) -> Result<(), Failure> {
-    let kv = args.part.bind(args.watch.client(&args.options)?).await.kv();
+    let kv = args.part.bind(args.watch.connect(&args.options).await?).await.kv();
     let look = async |frame: &mut Frame| match (kv.get(&args.key).await?, frame.format) {
         (Some(found), Format::Json) => frame.json(&object(&found)),
         (Some(found), Format::Table) => frame.bytes(&found.value),

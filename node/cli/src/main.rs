@@ -44,6 +44,7 @@ mod man;
 mod message;
 mod namespace;
 mod options;
+mod outage;
 mod output;
 mod parked;
 mod partition;
@@ -82,6 +83,7 @@ mod whoami;
 
 use std::process::ExitCode;
 
+use clap::parser::ValueSource;
 use clap::{FromArgMatches as _, Parser, Subcommand};
 
 use advice::Typed;
@@ -384,6 +386,9 @@ fn main() -> ExitCode {
     if options.as_ref().is_some_and(|options| options.wide) {
         table::keep_columns();
     }
+    if options.is_some() && typed.given.value_source("timeout") == Some(ValueSource::CommandLine) {
+        options::keep_timeout();
+    }
     let runtime = match runtime_for(&mut cli.subcommand) {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -391,11 +396,11 @@ fn main() -> ExitCode {
         }
     };
     let outcome = runtime.block_on(async {
-        let failure = match (run(cli.subcommand).await, &options) {
-            (Err(failure), Some(options)) => suggest::meant(failure, options, typed.queue()).await,
+        let (failure, options) = match (run(cli.subcommand).await, &options) {
+            (Err(failure), Some(options)) => (suggest::meant(failure, options, typed.queue()).await, options),
             (outcome, _) => return outcome,
         };
-        Err(advice::adapted(failure, &typed))
+        Err(outage::explained(advice::adapted(failure, &typed), options).await)
     });
     // A read of standard input cannot be interrupted; the process does not wait for it.
     runtime.shutdown_background();

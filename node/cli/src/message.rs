@@ -61,7 +61,7 @@ pub(super) struct Named {
 pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
         Cmd::Status { named: Named { queue, id, part, options }, sub, wait } => {
-            let client = options.client()?;
+            let client = options.connect().await?;
             let parts = part.each(&client, &queue, false).await?;
             let client = if let [only] = &parts[..] { &only.client } else { &client };
             let found = client.raw_queue(&queue).wait_in(&sub, &id, wait.unwrap_or_default()).await?;
@@ -86,7 +86,14 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             }
         }
         Cmd::Cancel(Named { queue, id, part, options }) => {
-            if !part.bind(&options.client()?, &queue).await?.client.raw_queue(&queue).cancel(&id).await? {
+            if !part
+                .bind(&options.connect().await?, &queue)
+                .await?
+                .client
+                .raw_queue(&queue)
+                .cancel(&id)
+                .await?
+            {
                 let action = "check the id; `quorate message status` shows whether it has finished";
                 return Err(unknown(format!("no unfinished message has the id {id:?}"), action, &id));
             }

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::Failure;
 use super::options::Options;
+use super::outage::Needs;
 use super::output::{Format, print_json, print_line, print_table, warn};
 use super::partition::{self, FIRST_DATA_SHARD, check_namespace};
 use super::table::table;
@@ -153,7 +154,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     }
     match subcommand {
         Cmd::Create { partitions: Some(partitions), args } => {
-            let namespaces = args.options.client()?.namespaces();
+            let namespaces = args.options.connect_to(Needs::Shard(0)).await?.namespaces();
             let shard = namespaces.create_partitioned(&args.name, args.over(Quotas::default()), 1).await?;
             args.set_key_quotas(&namespaces).await?;
             if shard == 1 {
@@ -173,26 +174,29 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             }
         }
         Cmd::Create { partitions: None, args } => {
-            let namespaces = args.options.client()?.namespaces();
+            let namespaces = args.options.connect_to(Needs::Shard(0)).await?.namespaces();
             namespaces.create(&args.name, args.over(Quotas::default())).await?;
             args.set_key_quotas(&namespaces).await?;
             done(&args.name, "created", args.options.output)
         }
-        Cmd::List { options } => show(&options.client()?.namespaces().list_details().await?, options.output),
+        Cmd::List { options } => show(
+            &options.connect_to(Needs::Shard(0)).await?.namespaces().list_details().await?,
+            options.output,
+        ),
         Cmd::Show(named) => {
-            let namespaces = named.options.client()?.namespaces();
+            let namespaces = named.options.connect_to(Needs::All).await?.namespaces();
             show(&[namespaces.details(&named.name).await?], named.options.output)
         }
         Cmd::Update { partitions, args } => update(&args, partitions).await,
         Cmd::Delete(named) => {
-            named.options.client()?.namespaces().delete(&named.name).await?;
+            named.options.connect_to(Needs::Shard(0)).await?.namespaces().delete(&named.name).await?;
             done(&named.name, "deleted", named.options.output)
         }
     }
 }
 
 async fn update(args: &Put, partitions: Option<u32>) -> Result<(), Failure> {
-    let client = args.options.client()?;
+    let client = args.options.connect_to(Needs::Shard(0)).await?;
     let namespaces = client.namespaces();
     let NamespaceDetails { namespace: now, partition_shards, .. } = namespaces.details(&args.name).await?;
     let has = partition_shards.len();

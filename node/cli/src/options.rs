@@ -1,6 +1,8 @@
 //! Connection, authentication and output options shared by all subcommands that connect to a cluster.
 
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::{ArgMatches, FromArgMatches as _};
@@ -8,10 +10,18 @@ use quorate_client::{Client, Error, Tls};
 
 use super::Failure;
 use super::context_file::{Context, path_text};
+use super::outage::{self, Needs};
 use super::output::Format;
 use super::secret;
 use super::units::duration;
 use super::wait_notice::WaitNotice;
+
+static IS_TIMEOUT_GIVEN: AtomicBool = AtomicBool::new(false);
+
+/// Makes requests wait for all of `--timeout`, even for a shard without a quorum.
+pub(super) fn keep_timeout() {
+    IS_TIMEOUT_GIVEN.store(true, Ordering::Relaxed);
+}
 
 /// How to reach the cluster and how to answer.
 #[derive(clap::Args, Clone, Debug)]
@@ -70,21 +80,47 @@ impl Options {
         self.client_within(Duration::MAX)
     }
 
+    /// A client for a short command in the namespace.
+    pub(super) async fn connect(&self) -> Result<Client, Failure> {
+        self.connect_to(Needs::Namespace).await
+    }
+
+    /// A client that does not wait long for a shard without a quorum, unless `--timeout` was given.
+    pub(super) async fn connect_to(&self, needs: Needs) -> Result<Client, Failure> {
+        let client = self.client()?;
+        match IS_TIMEOUT_GIVEN.load(Ordering::Relaxed) {
+            true => Ok(client),
+            false => Box::pin(outage::impatient(client, needs)).await,
+        }
+    }
+
     /// A client whose calls take no longer than this, nor than `--timeout` says.
     pub(super) fn client_within(&self, at_most: Duration) -> Result<Client, Failure> {
+        self.build(at_most, &[])
+    }
+
+    /// A client that also asks the nodes at these `host:port` addresses.
+    pub(super) fn client_with(&self, nodes: &[&str]) -> Result<Client, Failure> {
+        self.build(Duration::MAX, nodes)
+    }
+
+    fn build(&self, at_most: Duration, nodes: &[&str]) -> Result<Client, Failure> {
         let Context { endpoint, ca_cert, client_cert, client_key, token_file, namespace } =
             self.connection()?;
         let endpoint = endpoint.unwrap_or_else(|| "http://127.0.0.1:7400".into());
         let namespace = namespace.unwrap_or_else(|| "default".into());
         super::partition::check_namespace(&namespace)?;
-        let mut builder = Client::builder().endpoints(endpoint.split(',')).namespace(namespace);
+        let scheme = if endpoint.starts_with("https:") { "https" } else { "http" };
+        let more = nodes.iter().map(|addr| format!("{scheme}://{addr}"));
+        let endpoints = endpoint.split(',').map(str::to_owned).chain(more);
+        let mut builder = Client::builder().endpoints(endpoints).namespace(namespace);
         let action = "specify both --client-cert and --client-key, or neither";
         let tls = Tls::of_files([ca_cert, client_cert, client_key]);
         if let Some(tls) = tls.map_err(|error| Failure { action: action.into(), ..error.into() })? {
             builder = builder.tls(tls);
         }
         builder = match (&self.as_user, token_file) {
-            (Some(user), _) => builder.password(user, secret::password(self.password_file.as_deref())?),
+            (Some(user), _) => builder.password(user, self.password()?),
             (None, Some(file)) => {
                 let token = secret::read(Path::new(&file))?;
                 if Path::new(&file).is_file() {
@@ -103,6 +139,12 @@ impl Options {
                 _ => failure,
             }
         })
+    }
+
+    /// Prompts only once, although a failed command builds another client to look for the cause.
+    fn password(&self) -> Result<String, Failure> {
+        static GIVEN: OnceLock<Result<String, Failure>> = OnceLock::new();
+        GIVEN.get_or_init(|| secret::password(self.password_file.as_deref())).clone()
     }
 
     /// How to reach the cluster: by options, else variables, else the context.

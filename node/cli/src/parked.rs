@@ -215,7 +215,7 @@ impl Which {
 pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
         Cmd::List(args) => {
-            let (selector, client) = (args.which.selector()?, args.watch.client(&args.options)?);
+            let (selector, client) = (args.which.selector()?, args.watch.connect(&args.options).await?);
             let look = async |frame: &mut Frame| {
                 let parts = args.which.parts(args.part, &client, &args.queue).await?;
                 peek::parked(&parts, &args.queue, &args.sub, &selector, args.count, frame).await
@@ -229,7 +229,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
 }
 
 async fn move_them(args: Move) -> Result<(), Failure> {
-    let (selector, client) = (args.which.selector()?, args.options.client()?);
+    let (selector, client) = (args.which.selector()?, args.options.connect().await?);
     let one = match args.which.conditions[..] {
         [Condition::Positions(from, to)] if from == to => Some(from),
         _ => None,
@@ -286,7 +286,7 @@ fn would_be(past: &str, found: u64, output: Format) -> Result<(), Failure> {
 async fn unpark(args: Unpark, redrive: bool) -> Result<(), Failure> {
     let selector = args.which.selector()?;
     let past = if redrive { "redriven" } else { "discarded" };
-    let parts = args.which.parts(args.part, &args.options.client()?, &args.queue).await?;
+    let parts = args.which.parts(args.part, &args.options.connect().await?, &args.queue).await?;
     if args.dry_run {
         let found = peek::count_parked(&parts, &args.queue, &args.sub, &selector, false).await?;
         return would_be(past, found, args.options.output);

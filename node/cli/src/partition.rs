@@ -119,8 +119,12 @@ pub(super) async fn ask_each<T>(
     ask: impl AsyncFn(&Client) -> Result<T, Error>,
 ) -> Vec<Result<T, Failure>> {
     let ask = &ask;
-    let calls =
-        parts.iter().map(|part| async move { ask(&part.client).await.map_err(|why| part.failed(why)) });
+    let calls = parts.iter().map(|part| async move {
+        match super::outage::of_partition(&part.client).zip(part.number) {
+            Some((failure, number)) => Err(failure.about(&format!("partition {number}"))),
+            None => ask(&part.client).await.map_err(|why| part.failed(why)),
+        }
+    });
     stream::iter(calls).buffered(CALLS_MAX).collect().await
 }
 
@@ -149,7 +153,7 @@ pub(super) async fn warn_if_missing(client: &Client, queue: &str, partitions: u3
     };
     let answers = parts.iter().zip(ask_each(&parts, is_missing).await);
     let missing: Vec<u32> =
-        answers.filter_map(|(part, missing)| part.number.filter(|_| missing == Ok(true))).collect();
+        answers.filter_map(|(part, missing)| part.number.filter(|_| missing != Ok(false))).collect();
     if !missing.is_empty() && missing != *known {
         warn(&format!("no answer from {}, where messages may be waiting", list_text(&missing)));
     }

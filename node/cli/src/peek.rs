@@ -138,7 +138,7 @@ async fn each_parked(
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
-    let parts = args.part.each(&args.options.client()?, &args.queue, args.from != 0).await?;
+    let parts = args.part.each(&args.options.connect().await?, &args.queue, args.from != 0).await?;
     let mut left = args.count;
     let mut out = table(&["POSITION", "STATE", "CONSUMER", "ATTEMPT", "PUBLISHED", "KEY", "BODY"])
         .partitioned(&parts)

@@ -30,7 +30,7 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
-    let client = args.watch.client(&args.options)?;
+    let client = args.watch.connect(&args.options).await?;
     let look = async |frame: &mut Frame| {
         let parts = args.part.each(&client).await?;
         let ask = async |client: &Client| client.queues().producers().await;

@@ -88,7 +88,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 }
 
 async fn read_all(args: &Args, start: Start) -> Result<(), Failure> {
-    let client = args.options.client()?;
+    let client = if args.follow { args.options.client()? } else { args.options.connect().await? };
     let has_position = matches!(start, Start::Position(_)) || args.excerpt.ends_at_position();
     let parts = loop {
         if args.follow && !has_position && args.part.partition.is_none() {

@@ -14,6 +14,7 @@ use tokio::io::{AsyncWriteExt as _, Stdout};
 use super::Failure;
 use super::json::{message, printable};
 use super::options::Options;
+use super::outage::Needs;
 use super::output::{Format, unwritable, warn};
 use super::partition::{OfQueue, labelled, position_text, warn_if_missing};
 use super::stop::Stop;
@@ -112,7 +113,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let mut stop = Stop::listen()?;
     // More credit than messages wanted would lease what is not taken.
     let wanted = u32::try_from(args.count.unwrap_or(u64::MAX)).unwrap_or(u32::MAX).max(1);
-    let client = args.options.client()?;
+    let client = args.options.connect_to(Needs::Partition(args.part.partition.unwrap_or(0))).await?;
     let attaching = async {
         let queue = args.part.bind(&client, &args.queue).await?.client.raw_queue(&args.queue);
         let consumer = queue.consumer().subscription(&args.sub).credit(args.credit.min(wanted));

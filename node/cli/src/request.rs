@@ -35,7 +35,7 @@ pub(super) struct Args {
 
 /// Waits for the answer as long as `--timeout` says; the question expires with it.
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
-    let client = args.options.client()?;
+    let client = args.options.connect().await?;
     let mut input = Input::open(args.body.as_deref(), None, Form::Whole).await?;
     let body = input.next().await?.map(|whole| whole.body).unwrap_or_default();
     let question = Message::new(body).key(args.key).subject(args.subject);

@@ -102,13 +102,13 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
         Cmd::Create(args) => create(args).await,
         Cmd::List(args) => {
-            let schedules = args.watch.client(&args.options)?.schedules();
+            let schedules = args.watch.connect(&args.options).await?.schedules();
             let look =
                 async |frame: &mut Frame| list(&schedules.list().await?, &schedules.problems().await?, frame);
             args.watch.show(&args.options, look).await
         }
         Cmd::Delete(args) => {
-            args.options.client()?.schedules().delete(&args.name).await?;
+            args.options.connect().await?.schedules().delete(&args.name).await?;
             match args.options.output {
                 Format::Json => print_json(&serde_json::json!({ "name": args.name })),
                 Format::Table => print_line(&format!("deleted {}", args.name)),
@@ -118,7 +118,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
 }
 
 async fn create(args: Create) -> Result<(), Failure> {
-    let client = args.options.client()?;
+    let client = args.options.connect().await?;
     let mut cron = Cron::new(args.cron).time_zone(args.tz);
     cron.skip_missed = args.skip_missed;
     let mut message = Message::new(Bytes::from(args.body)).key(args.key.unwrap_or_default());

@@ -11,6 +11,7 @@ use crate::Failure;
 use crate::cluster::status;
 use crate::frame::Frame;
 use crate::options::Options;
+use crate::outage::Needs;
 use crate::output::{Format, print_json, print_line, warn};
 use crate::partition::list_text;
 use crate::table::{table, verdict};
@@ -122,7 +123,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         }
         Cmd::Show { id, watch, options } => status::run(Some(id), watch, &options).await,
         Cmd::Move { id, from, to, options } => {
-            let cluster = options.client()?.cluster();
+            let cluster = options.connect_to(Needs::Shard(0)).await?.cluster();
             cluster.move_shard(id, &from, &to).await?;
             let layout = await_move(&cluster, id, &to).await?;
             match options.output {
@@ -136,7 +137,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             }
         }
         Cmd::Refound { id, on, options } => {
-            let cluster = options.client()?.cluster();
+            let cluster = options.connect_to(Needs::Shard(0)).await?.cluster();
             cluster.refound_shard(id, &on).await?;
             wait(&cluster, |layout| layout.shards.iter().any(|it| it.id == id && it.active)).await?;
             match options.output {
@@ -172,19 +173,30 @@ pub(crate) async fn wait(cluster: &Cluster, is_done: impl Fn(&Layout) -> bool) -
         if is_done(&layout) {
             return Ok(layout);
         }
-        let stopped = layout.shards.iter().filter(|it| it.tolerance < 0 && it.active);
+        let stopped = layout.shards.iter().filter(|it| it.tolerance < 0 && it.active && it.blocked.is_none());
         let stopped =
             stopped.map(|it| format!("shard {} has no quorum, and cannot move until it has", it.id));
         let down = layout.nodes.iter().filter(|it| !it.reachable && !it.leaving);
         let down = down.map(|it| format!("{} is unreachable, which may hold up moves", it.name));
-        for line in stopped.chain(down) {
-            if !told.contains(&line) {
+        for line in stopped.chain(down).chain(blocked(&layout)) {
+            // Free space changes all the time, which is no news.
+            let gist =
+                line.split(" MiB").map(|part| part.trim_end_matches(char::is_numeric)).collect::<String>();
+            if !told.contains(&gist) {
                 warn(&line);
-                told.push(line);
+                told.push(gist);
             }
         }
         tokio::time::sleep(POLL).await;
     }
+}
+
+/// A line for each shard whose move cannot go on.
+pub(crate) fn blocked(layout: &Layout) -> impl Iterator<Item = String> {
+    layout
+        .shards
+        .iter()
+        .filter_map(|it| Some(format!("shard {} is blocked: {}", it.id, it.blocked.as_ref()?)))
 }
 
 /// A move in words. A shard that grows has no source, and one that shrinks no target.
@@ -225,6 +237,7 @@ fn print(layout: &Layout, frame: &mut Frame) -> Result<(), Failure> {
         ]);
     }
     frame.table(&out)?;
+    blocked(layout).try_for_each(|line| frame.line(&line))?;
     frame.line("")?;
     print_nodes(layout, frame)
 }
@@ -300,6 +313,9 @@ fn to_json(shard: &ShardInfo, layout: &Layout) -> Value {
         "to": shard.to,
         "lag_entries": shard.lag_entries,
     });
+    if let Some(reason) = &shard.blocked {
+        object["blocked"] = reason.as_str().into();
+    }
     held.retain(|_, partitions| !partitions.is_empty());
     if !held.is_empty() {
         object["partitions"] = json!(held);

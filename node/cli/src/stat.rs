@@ -47,7 +47,7 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
-    let client = of.client()?;
+    let client = of.connect().await?;
     let mut before: Option<(Instant, u64)> = None;
     let look = async |frame: &mut Frame| {
         let figures = Figures::of(of.parts(&client).await?, &of.queue, &of.sub).await?;

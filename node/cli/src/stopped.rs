@@ -1,6 +1,6 @@
 //! Opens the data directory of a stopped node for reading.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_machine::read::ReadError;
@@ -15,12 +15,20 @@ pub(super) fn parts() -> Components {
     Components { on_fatal: Arc::new(|_| {}), ..Components::system() }
 }
 
+/// The directory of a shard's replica. `path` is a data directory, or a replica that was set aside.
+pub(super) fn replica_path(path: &Path, shard: u32) -> PathBuf {
+    let prefix = format!("{shard}.aside-");
+    let is_aside = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(&prefix));
+    if is_aside { path.to_owned() } else { shard_dirs::path(path, shard) }
+}
+
 /// Opens it to read from it.
 pub(super) async fn open(path: &Path, shard: u32) -> Result<Stopped, Failure> {
-    if shard != 0 && !shard_dirs::list(path).is_ok_and(|all| all.contains(&shard)) {
+    let replica = replica_path(path, shard);
+    if replica != path && !shard_dirs::list(path).is_ok_and(|all| all.contains(&shard)) {
         return Err(Failure::new(format!("{} has no replica of shard {shard}", path.display()), ""));
     }
-    let dir = DataDir::open_to_read(&shard_dirs::path(path, shard)).map_err(|error| match error {
+    let dir = DataDir::open_to_read(&replica).map_err(|error| match error {
         Error::InUse { .. } => Failure::new(format!("{} is in use", path.display()), "stop its node first"),
         error => Failure::new(error.to_string(), ""),
     })?;

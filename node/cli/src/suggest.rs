@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use super::Failure;
 use super::options::Options;
+use super::partition::LOOKUP_MAX;
+use super::queue::restored;
 
 /// Longest that the names are looked for: the command has failed already, and its user waits.
 const LOOK_MAX: Duration = Duration::from_millis(500);
@@ -21,6 +23,13 @@ struct Unknown<'a> {
 /// Adds to a refused name those that are like it, or where names are listed. The exit code stays.
 pub(super) async fn meant(mut failure: Failure, options: &Options, queue: Option<&str>) -> Failure {
     let Some(unknown) = unknown(&failure, queue) else { return failure };
+    let concerned = if unknown.kind == "queue" { Some(unknown.name) } else { queue };
+    if let Some(name) = concerned.filter(|_| unknown.kind != "member")
+        && let Ok(client) = options.client_within(LOOKUP_MAX)
+        && let Some(partial) = restored::explained(&failure, &client, name).await
+    {
+        return partial;
+    }
     let listed = tokio::time::timeout(LOOK_MAX, names(&unknown, options, queue)).await;
     let near = near(unknown.name, &listed.unwrap_or_default());
     if near.is_empty() {

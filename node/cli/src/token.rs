@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::Failure;
 use super::options::Options;
+use super::outage::Needs;
 use super::output::print_done;
 use super::secret::To;
 use super::units::lifetime;
@@ -59,13 +60,18 @@ pub(super) struct Revoke {
 pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
         Cmd::Create(args) => {
-            let users = args.options.client()?.users();
+            let users = args.options.connect_to(Needs::Shard(0)).await?.users();
             let token = users.new_token(&args.user);
             let hand_in = users.add_token(&args.user, &args.name, &token, args.ttl);
             args.to.keep(&token, hand_in, args.options.output).await
         }
         Cmd::Revoke(args) => {
-            args.options.client()?.users().revoke_token(&args.user, &args.name).await?;
+            args.options
+                .connect_to(Needs::Shard(0))
+                .await?
+                .users()
+                .revoke_token(&args.user, &args.name)
+                .await?;
             print_done(&args.user, &format!("no longer has the token {}", args.name), args.options.output)
         }
     }

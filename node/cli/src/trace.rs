@@ -30,7 +30,7 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
-    let part = args.part.bind(&args.options.client()?, &args.queue).await?;
+    let part = args.part.bind(&args.options.connect().await?, &args.queue).await?;
     let events = part.client.queues().trace(&args.queue, args.position).await?;
     if args.options.output == Format::Json {
         return events.iter().try_for_each(|one| {

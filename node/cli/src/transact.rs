@@ -116,7 +116,7 @@ impl Args {
             return Err(Failure::usage("a transaction runs in one partition, but several are named", action));
         }
         let has_keys = self.put.len() + self.delete.len() + self.require_version.len() > 0;
-        let client = self.options.client()?;
+        let client = self.options.connect().await?;
         Ok(if partition.is_some() || has_keys {
             OfNamespace { partition }.bind(client).await
         } else {

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::Failure;
 use super::grant;
 use super::options::Options;
+use super::outage::Needs;
 use super::output::{Format, print_done, print_json, print_table};
 use super::secret::{self, To};
 use super::table::table;
@@ -107,13 +108,13 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::List(args) => list(&args.options).await,
         Cmd::Password(args) => {
             let password = args.new_password.as_deref().map(secret::read).transpose()?;
-            let users = args.options.client()?.users();
+            let users = args.options.connect_to(Needs::Shard(0)).await?.users();
             users.set_password(&args.name, password.as_deref()).await?;
             let what = if password.is_some() { "has a new password" } else { "has no password" };
             print_done(&args.name, what, args.options.output)
         }
         Cmd::Delete(args) => {
-            let client = args.options.client()?;
+            let client = args.options.connect_to(Needs::Shard(0)).await?;
             let has_heirs = client.cluster().version().await?.active >= HEIRS_VERSION;
             let is_own = client.users().who_am_i().await?.is_none_or(|(me, _)| me.name == args.name);
             client.users().delete(&args.name).await?;
@@ -139,7 +140,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
 async fn create(args: Create) -> Result<(), Failure> {
     let password = args.new_password.as_deref().map(secret::read).transpose()?;
     let grants = if args.admin { vec![Grant::admin()] } else { Vec::new() };
-    let (users, format) = (args.options.client()?.users(), args.options.output);
+    let (users, format) = (args.options.connect_to(Needs::Shard(0)).await?.users(), args.options.output);
     let Some(name) = args.token else {
         users.create(&args.name, NewUser { password, token: None, grants }).await?;
         return print_done(&args.name, "was created", format);
@@ -150,7 +151,7 @@ async fn create(args: Create) -> Result<(), Failure> {
 }
 
 async fn list(options: &Options) -> Result<(), Failure> {
-    let users = options.client()?.users().list().await?;
+    let users = options.connect_to(Needs::Shard(0)).await?.users().list().await?;
     if options.output == Format::Json {
         return users.iter().try_for_each(|user| print_json(&to_json(user)));
     }

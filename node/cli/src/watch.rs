@@ -63,6 +63,11 @@ impl Watch {
         }
     }
 
+    /// A client for looks into the namespace. See [`Options::connect`].
+    pub(super) async fn connect(self, options: &Options) -> Result<Client, Failure> {
+        if self.is_on() { self.client(options) } else { options.connect().await }
+    }
+
     /// Shows what `look` gathers, once or as often as it was asked for. A watch ends with Ctrl-C, when nobody
     /// reads it any more, or when it is refused; it outlives a lost leader.
     pub(super) async fn show(
@@ -123,9 +128,9 @@ pub(super) struct Watched {
 }
 
 impl Watched {
-    /// As [`Watch::client`].
-    pub(super) fn client(&self) -> Result<Client, Failure> {
-        self.watch.client(&self.options)
+    /// As [`Watch::connect`].
+    pub(super) async fn connect(&self) -> Result<Client, Failure> {
+        self.watch.connect(&self.options).await
     }
 
     /// The partitions to look at. Their number can grow during a watch.

@@ -6,6 +6,7 @@ use serde_json::json;
 use super::Failure;
 use super::grant::{self, Of};
 use super::options::Options;
+use super::outage::Needs;
 use super::output::{Format, print_json, print_line};
 use super::user;
 
@@ -67,7 +68,12 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 
 pub(super) async fn can(args: Can) -> Result<(), Failure> {
     let Can { user, permission, name, of, options } = args;
-    let can = options.client()?.users().can(&user, permission, of.resource(), &name).await?;
+    let can = options
+        .connect_to(Needs::Shard(0))
+        .await?
+        .users()
+        .can(&user, permission, of.resource(), &name)
+        .await?;
     match (options.output, can) {
         (Format::Json, _) => print_json(&json!({ "can": can }))?,
         (Format::Table, true) => print_line("yes")?,

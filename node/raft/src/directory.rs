@@ -12,7 +12,8 @@ use parking_lot::Mutex;
 use quorate_proto::peer::v1::directory_client::DirectoryClient;
 use quorate_proto::peer::v1::{FetchRequest, GatewayCall};
 pub use quorate_proto::peer::v1::{
-    NamespaceUsage, NodeReport, RelayRequest, RelayResponse, ReplicaReport, ReportResponse, ShardRequest,
+    NamespaceUsage, NodeReport, NodeSpace, RelayRequest, RelayResponse, ReplicaReport, ReportResponse,
+    ShardRequest, ShardSize,
 };
 use tonic::transport::Channel;
 use tonic::{Response, Status};

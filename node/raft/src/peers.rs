@@ -220,7 +220,7 @@ pub enum HelloError {
     /// It lost entries that it had confirmed.
     #[error(
         "{name} (id {id}) acknowledged the log up to {confirmed}, but its log now ends at {found}: its disk \
-         lost data; remove it and add it as a new member"
+         lost data; remove it, keep its directory, and add it with a new one"
     )]
     WentBack {
         /// The peer.

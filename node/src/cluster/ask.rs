@@ -7,12 +7,17 @@
 //! that has no contact with a leader, or whose addresses differ from those in the membership, therefore polls
 //! all members repeatedly, and each poll carries its current addresses. If all nodes have moved, they find
 //! each other through their seed addresses and the addresses that other members have learned.
+//!
+//! A member that a forced recovery left out is removed too. It marks its directory, so that its files are
+//! kept. A node that was running at the time, or holds data shards, then rejoins.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_raft::peers;
+use quorate_raft::fetch_status;
+use quorate_raft::peers::{self, NodeStatus};
+use quorate_storage::{left_out, shard_dirs};
 use tokio::time::Instant;
 
 use super::parts::Parts;
@@ -30,9 +35,17 @@ pub(super) struct Ask {
     turn: usize,
     /// Where others say that members are.
     heard: BTreeSet<String>,
+    /// The members that have counted this one as a member since it started.
+    counted_by: BTreeSet<u64>,
+    /// It has led a majority, or followed a leader, since it started.
+    was_in_touch: bool,
 }
 
 impl Ask {
+    pub(super) fn note_contact(&mut self, parts: &Parts) {
+        self.was_in_touch = self.was_in_touch || parts.replica.is_in_touch();
+    }
+
     /// Asks the next member, or all, if it is time, and ends this node if it is told that it is none.
     pub(super) async fn next(&mut self, parts: &Parts) {
         let (me, replica) = (&parts.me, &parts.replica);
@@ -62,6 +75,10 @@ impl Ask {
         });
         for (addr, account) in join_all(asked).await.into_iter().flatten() {
             if account.removed {
+                if let Err(why) = self.mark_if_left_out(parts, &addr, &account).await {
+                    tracing::warn!("{addr} reports this member's removal, will ask again: {why}");
+                    continue;
+                }
                 if me.shard == FIRST {
                     tracing::error!(
                         "{addr} reports that this node, {} (id {}), was removed",
@@ -71,10 +88,33 @@ impl Ask {
                 }
                 return replica.end_as_removed();
             }
+            self.counted_by.insert(account.node_id);
             replica.claim(account.node_id, &account.incarnation, account.place);
             if is_lost {
                 self.heard.extend(account.members);
             }
         }
+    }
+
+    /// Marks the directory if the member at `addr` has gone through a recovery that this one has not.
+    async fn mark_if_left_out(&self, parts: &Parts, addr: &str, account: &NodeStatus) -> Result<(), String> {
+        let me = &parts.me;
+        let own = parts.replica.status().map_err(|e| e.to_string())?;
+        let all = fetch_status(&parts.transport, me, (account.node_id, addr), peers::HELLO_TIMEOUT).await?;
+        let other = all.iter().find(|it| it.shard == me.shard).ok_or("it no longer has the replica")?;
+        if other.data_loss_epoch <= own.data_loss_epoch {
+            return Ok(());
+        }
+        // A learner that has not caught up lacks earlier recoveries, so an operator may have removed it.
+        let has_caught_up = own.applied >= me.joined_at;
+        let has_survived = has_caught_up && (self.was_in_touch || self.counted_by.contains(&account.node_id));
+        let has_data_shards =
+            || shard_dirs::list(&parts.path).map(|ids| !ids.is_empty()).map_err(|e| e.to_string());
+        let mut seeds = Vec::new();
+        if me.shard == FIRST && (has_survived || has_data_shards()?) {
+            seeds.push(addr.to_owned());
+            seeds.extend(account.members.iter().filter(|it| !it.is_empty() && *it != addr).cloned());
+        }
+        left_out::mark(&parts.path, &seeds).map_err(|e| e.to_string())
     }
 }

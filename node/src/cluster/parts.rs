@@ -1,6 +1,7 @@
 //! Dependencies of the membership task, and helpers shared by all membership changes.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorate_raft::peers::Me;
@@ -17,6 +18,8 @@ pub struct Parts {
     pub me: Me,
     /// The shard whose members it changes.
     pub replica: Replica,
+    /// The replica's directory.
+    pub path: PathBuf,
     /// Gives out ids.
     pub proposer: Proposer,
     /// What time it is there.

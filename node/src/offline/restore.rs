@@ -16,7 +16,7 @@ use quorate_raft::{Survivor, go_on_alone, hex, membership_of};
 use quorate_storage::backup::{Head, Piece, Reader, Summary};
 use quorate_storage::identity::{FORMAT, Identity};
 use quorate_storage::log::{Kind, Record};
-use quorate_storage::{DataDir, shard_dirs};
+use quorate_storage::{DataDir, left_out, shard_dirs};
 
 use super::replay;
 use super::restore_shards::{new_layout, restore_section};
@@ -90,6 +90,13 @@ pub(crate) fn restore_into<'a>(
     later: Option<Later<'a>>,
 ) -> BoxFuture<'a, Result<Restored, StartError>> {
     Box::pin(async move {
+        // Before the restore begins, because repeating it deletes the replicas that it finds.
+        if dir.identity().is_none() {
+            left_out::clear(dir.path())?;
+            for id in shard_dirs::list(dir.path())? {
+                shard_dirs::set_aside(dir.path(), id)?;
+            }
+        }
         let node = begin(dir, (FIRST, incarnation), config, parts).await?;
         let done = fill(&node, (config, parts), backup, later).await;
         node.close().await;
@@ -135,9 +142,6 @@ async fn fill(
     later: Option<Later<'_>>,
 ) -> Result<Restored, StartError> {
     let (mut sections, mut shards) = (Sections::new(backup), Vec::new());
-    for id in shard_dirs::list(&config.data_dir)? {
-        shard_dirs::set_aside(&config.data_dir, id)?;
-    }
     let head = loop {
         match sections.head().await? {
             head if head.shard == FIRST => break head,

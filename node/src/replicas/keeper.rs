@@ -2,7 +2,8 @@
 //! deletes one when a member confirms that it was removed.
 //!
 //! The catalogue alone deletes nothing, since a replica that it omits may still be needed for a majority. A
-//! replica of a Raft group that the catalogue does not know is set aside with its files.
+//! replica of a Raft group that the catalogue does not know is set aside with its files, and so is one that a
+//! forced recovery left out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use quorate_raft::types::Peer;
 use quorate_raft::{End, Fatal, Joiner, TakenIn};
 use quorate_simpoint::{Bug, planted};
 use quorate_storage::identity::{FORMAT, Identity};
-use quorate_storage::{DataDir, Error, shard_dirs};
+use quorate_storage::{DataDir, Error, left_out, shard_dirs};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Base, Running};
@@ -266,10 +267,12 @@ impl Keeper {
             cluster::caught_up(replica.me(), &replica, &keeper.0.base.parts.transport).await;
             keeper.0.caught_up.lock().insert(replica.me().shard);
         });
+        let path = shard_dirs::path(&base.config.data_dir, shard.id());
         let then = tokio::select! {
             biased;
             () = base.stop.cancelled() => Then::Keep,
             why = shard.replica.ended() => match why {
+                Fatal::Removed { .. } if left_out::is_marked(&path) => Then::SetAside,
                 Fatal::Removed { .. } => Then::Delete,
                 Fatal::Recovers { .. } => Then::Recover,
                 why => {

@@ -108,6 +108,7 @@ impl Running {
         let parts = cluster::Parts {
             me: replica.me().clone(),
             replica,
+            path: dir.path().to_owned(),
             proposer,
             time,
             directory: base.service.directory().clone(),

@@ -154,9 +154,15 @@ impl Service {
         let vacated = async {
             match directory.set_leaving(name, true).await? {
                 0 => directory.remove_data_node(name).await,
-                left => Err(CatalogueError::Busy(format!(
-                    "{name} is leaving, but {left} shards may still need it"
-                ))),
+                left => {
+                    let reason = directory.obstacle_to_leaving(name);
+                    let reason = reason
+                        .map(|(id, it)| format!("; shard {id} is blocked: {}", it.reason))
+                        .unwrap_or_default();
+                    Err(CatalogueError::Busy(format!(
+                        "{name} is leaving, but {left} shards may still need it{reason}"
+                    )))
+                }
             }
         };
         vacated.await.map_err(|e| match e {

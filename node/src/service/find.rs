@@ -91,6 +91,11 @@ impl Service {
         let source = (&*search.queue, &*search.subscription);
         let (status, _) = self.message_status(context, source, &search.text, 0).await?;
         let mut found = self.search(context, &search, MATCHES_MAX, cut).await?;
+        if found.next != 0 && found.messages.len() >= MATCHES_MAX as usize {
+            // Newer messages that only contain the text must not crowd out those that it names.
+            let whole = Search { is_whole: true, ..search.clone() };
+            found.messages.extend(self.search(context, &whole, MATCHES_MAX, cut).await?.messages);
+        }
         if found.next != 0 && has_parked {
             // What is stuck is often older than the scan reaches.
             let parked = Search { states: vec![State::Parked], ..search.clone() };

@@ -41,22 +41,14 @@ pub struct ShardInfo {
     pub state_bytes: u64,
     /// How many more voters can fail; negative if too many have.
     pub tolerance: i32,
+    /// Why a replica that has to move cannot; empty if nothing is in the way.
+    pub blocked: String,
 }
 
 impl Service {
     /// What the node knows of the cluster.
     pub fn directory(&self) -> &Directory {
         &self.0.directory
-    }
-
-    /// The shard of a namespace, and the client address of its leader if that is known.
-    pub async fn locate(&self, namespace: &str) -> (ShardId, Option<String>) {
-        let id = self.0.directory.catalogue().shard_of(namespace);
-        let leader = match self.is_follower(id) {
-            true => self.other_leader(id).await.filter(|host| host.leads).map(|host| host.client_addr),
-            false => self.me().ok().map(|me| me.place.client_addr.clone()),
-        };
-        (id, leader)
     }
 
     /// Asks every node for its replicas. Works without a leader.
@@ -79,8 +71,12 @@ impl Service {
                 ..condition(entry, &accounts)
             }
         };
-        let shards: Vec<ShardInfo> = [&first].into_iter().chain(&layout.shards).map(info).collect();
-        let view = view(&layout, &shards, &accounts, self.0.directory.settings().replicas);
+        let mut shards: Vec<ShardInfo> = [&first].into_iter().chain(&layout.shards).map(info).collect();
+        let view = view(&layout, &shards, &accounts, &self.0.directory);
+        let mut blocked = view.blocked(&layout);
+        for shard in &mut shards {
+            shard.blocked = blocked.remove(&shard.entry.id).map(|it| it.reason).unwrap_or_default();
+        }
         Ok(Overview {
             nodes: layout.nodes.iter().map(|node| (node.clone(), view.nodes[&node.name].is_up)).collect(),
             shards,
@@ -177,28 +173,36 @@ fn condition(entry: &ShardEntry, accounts: &[NodeStatus]) -> ShardInfo {
             .filter(|_| !entry.to.is_empty())
             .map_or(0, |(_, it)| it.last.saturating_sub(target)),
         state_bytes: leader.map_or(0, |(_, it)| it.state_bytes),
+        blocked: String::new(),
         tolerance: answering as i32 - (voters / 2 + 1) as i32,
     }
 }
 
 /// What the planner would see, if no node counts as lost.
-fn view(layout: &Layout, shards: &[ShardInfo], accounts: &[NodeStatus], replicas: usize) -> View {
+fn view(layout: &Layout, shards: &[ShardInfo], accounts: &[NodeStatus], directory: &Directory) -> View {
+    // A node without replicas has no status to estimate from.
+    let sizes = directory.sizes();
     let node = |entry: &NodeEntry| {
         let replicas = accounts.iter().find(|it| it.id == entry.id).and_then(|it| it.replicas.as_ref());
         let all = || replicas.into_iter().flatten();
+        let estimate = || all().map(|it| it.disk_free.saturating_sub(it.reserve)).min().unwrap_or(u64::MAX);
         NodeView {
             is_up: replicas.is_some(),
             is_lost: false,
             can_lead: replicas.is_some() && all().all(|it| !it.drained && it.disk == "ok"),
-            free_bytes: all().map(|it| it.disk_free.saturating_sub(it.reserve)).min().unwrap_or(u64::MAX),
+            free_bytes: sizes.free_bytes.get(&entry.name).copied().unwrap_or_else(estimate),
         }
     };
-    let led = shards.iter().filter(|shard| !shard.leader.is_empty());
+    let shard = |it: &ShardInfo| ShardView {
+        leader: it.leader.clone(),
+        bytes: sizes.shard_bytes.get(&it.entry.id).copied().unwrap_or(it.state_bytes),
+    };
+    // A leader that has lost its majority keeps its role, but can move nothing.
+    let has_majority = |it: &ShardInfo| it.tolerance >= 0 || sizes.shard_bytes.contains_key(&it.entry.id);
+    let led = shards.iter().filter(|shard| !shard.leader.is_empty() && has_majority(shard));
     View {
         nodes: layout.nodes.iter().map(|entry| (entry.name.clone(), node(entry))).collect(),
-        shards: led
-            .map(|it| (it.entry.id, ShardView { leader: it.leader.clone(), bytes: it.state_bytes }))
-            .collect(),
-        replicas,
+        shards: led.map(|it| (it.entry.id, shard(it))).collect(),
+        replicas: directory.settings().replicas,
     }
 }

@@ -32,6 +32,7 @@ pub mod layout;
 mod lead;
 pub mod leader;
 pub mod leases;
+mod locate;
 pub mod logs;
 pub mod metrics;
 pub mod namespaces;
@@ -299,7 +300,7 @@ impl Service {
             let answer = pending.answer().await.map_err(|e| shard.not_done(e))?;
             let reply = answer.map_err(|refusal| context.told(refusal.into()))?;
             if let Some(queue) = defines {
-                self.await_definitions(context, &queue).await?;
+                self.await_defined(context, &queue).await?;
             }
             Ok(reply)
         })

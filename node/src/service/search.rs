@@ -40,6 +40,8 @@ pub struct Search {
     pub id: Option<String>,
     /// The id, the key, a header's value, or text in the body.
     pub text: String,
+    /// In the body, `text` matches only as a whole word.
+    pub is_whole: bool,
     /// Unless empty, one of these positions.
     pub positions: Vec<u64>,
     /// Scans from the last position backwards.
@@ -75,7 +77,11 @@ impl Search {
             && (message.id == self.text
                 || message.key == self.text
                 || message.headers.iter().any(|header| header.value == self.text)
-                || contains(&message.body, &self.text))
+                || if self.is_whole {
+                    has_word(&message.body, &self.text)
+                } else {
+                    contains(&message.body, &self.text)
+                })
     }
 
     /// Passes on one message if it matches. Returns whether the scan goes on.
@@ -88,6 +94,16 @@ impl Search {
             .map_err(|e| QueryError::Internal(format!("failed to decode a stored message: {e}")))?;
         Ok(!self.matches(&peeked, &message) || each(peeked, message))
     }
+}
+
+/// Whether `o-1` occurs other than in `o-13`.
+fn has_word(body: &[u8], text: &str) -> bool {
+    let body = String::from_utf8_lossy(body);
+    let is_inside =
+        |neighbour: Option<char>| neighbour.is_some_and(|it| it.is_alphanumeric() || "-_".contains(it));
+    body.match_indices(text).any(|(at, _)| {
+        !is_inside(body[..at].chars().next_back()) && !is_inside(body[at + text.len()..].chars().next())
+    })
 }
 
 /// Decodes one JSON string at a time, because a whole parsed body can take many times its size.

@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::identity::{self, Identity, sync_dir};
 use crate::owner::OWNER_FILE;
 use crate::preflight;
-use crate::shard_dirs::SHARDS;
+use crate::shard_dirs::{self, SHARDS};
 
 pub(crate) const LOCK: &str = "LOCK";
 pub(crate) const LOG: &str = "log";
@@ -98,7 +98,9 @@ impl DataDir {
         if path.join(RESTORING).exists() {
             let (path, lock) = enter(path)?;
             if check_restored(&path).is_err() {
-                remove(&path, |name| is_data(name) || name == SHARDS)?;
+                remove(&path, is_data)?;
+                // What was there before the restore has been set aside, and stays.
+                shard_dirs::list(&path)?.into_iter().try_for_each(|id| shard_dirs::remove(&path, id))?;
                 remove(&path, |name| name == RESTORING)?;
             }
             return Self::load(path, lock);
@@ -311,8 +313,8 @@ impl DataDir {
         write(self.path(), POD, uid)
     }
 
-    /// Removes what a member left that is none any more: the cluster has all of it. A crash on the way is
-    /// made up for when the directory is opened.
+    /// Removes what a member left that is none any more: the cluster has all of it. Data shards and what was
+    /// set aside stay. A crash on the way is made up for when the directory is opened.
     ///
     /// # Errors
     /// [`Error::InUse`] while a process has it open, [`Error::Disk`].
@@ -323,8 +325,7 @@ impl DataDir {
     }
 
     /// Moves everything in `path` into a directory beside it called `aside-<n>`, so that the node can come
-    /// back as a new member, and keeps the evidence. Returns where it went. It is never called without being
-    /// asked for. The replicas of data shards stay.
+    /// back as a new member, and keeps the evidence. Returns where it went. The replicas of data shards stay.
     ///
     /// # Errors
     /// [`Error::InUse`] while a process has it open, [`Error::Disk`].
@@ -368,7 +369,7 @@ fn is_data(name: &str) -> bool {
     [LOG, POD, DAMAGED].contains(&name) || identity::COPIES.contains(&name) || state_of(name).is_some()
 }
 
-fn remove(path: &Path, which: impl Fn(&str) -> bool) -> Result<(), Error> {
+pub(crate) fn remove(path: &Path, which: impl Fn(&str) -> bool) -> Result<(), Error> {
     for name in names(path)?.into_iter().filter(|name| which(name)) {
         let old = path.join(name);
         let removed = if old.is_dir() { fs::remove_dir_all(&old) } else { fs::remove_file(&old) };
@@ -383,15 +384,15 @@ fn finish_discard(path: &Path) -> Result<(), Error> {
     if !mark.exists() {
         return Ok(());
     }
-    remove(path, |name| is_data(name) || name.starts_with(ASIDE))?;
+    remove(path, is_data)?;
     let left = path.join(DISCARDED);
-    fs::create_dir(&left).map_err(|e| Error::io("making", &left, &e))?;
+    fs::create_dir_all(&left).map_err(|e| Error::io("making", &left, &e))?;
     sync_dir(path)?;
     fs::remove_file(&mark).map_err(|e| Error::io("removing", &mark, &e))?;
     sync_dir(path)
 }
 
-fn write(dir: &Path, name: &str, text: &str) -> Result<(), Error> {
+pub(crate) fn write(dir: &Path, name: &str, text: &str) -> Result<(), Error> {
     let path = dir.join(name);
     let written = File::create(&path).and_then(|mut file| {
         file.write_all(text.as_bytes())?;

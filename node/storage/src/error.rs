@@ -4,6 +4,10 @@ use std::path::{Path, PathBuf};
 
 use quorate_machine::store::StoreError;
 
+/// Moving the whole directory would also take the node's intact replicas out of service.
+const REJOIN: &str = "start the node with --rejoin, which sets only the damaged replica aside and replaces it \
+                      with a new member";
+
 /// Why something on disk could not be read or written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -20,7 +24,7 @@ pub enum Error {
     /// The directory was used, and what it had promised to remember is gone.
     #[error(
         "{} belongs to node {node} but lost its log ({what}): the node may have lost votes and acknowledged \
-         entries, so it must not vote. Move the directory aside and let the node rejoin as a new member",
+         entries, so it must not vote. Keep the directory, and {REJOIN}",
         .path.display()
     )]
     Amnesia {
@@ -33,8 +37,7 @@ pub enum Error {
     },
     /// There is a log or a state, but nothing that says whose.
     #[error(
-        "{} holds data but no identity: restore identity.a or identity.b from a copy, or move the directory \
-         aside and let the node rejoin as a new member",
+        "{} holds data but no identity: restore identity.a or identity.b from a copy, or {REJOIN}",
         .path.display()
     )]
     IdentityMissing {
@@ -52,7 +55,7 @@ pub enum Error {
     /// An environment of another cluster or node lies in this directory.
     #[error(
         "{} was written by {found}, but this directory belongs to {expected}: restore the correct files, or \
-         move the directory aside and let the node rejoin as a new member",
+         {REJOIN}",
         .path.display()
     )]
     Foreign {
@@ -75,8 +78,8 @@ pub enum Error {
     },
     /// Bytes on disk are not what was written.
     #[error(
-        "{place} is corrupt: {what}. Nothing was changed. The node cannot run with this data: move the \
-         directory aside and let the node rejoin as a new member"
+        "{place} is corrupt: {what}. Nothing was changed. The node cannot run with this data: keep the \
+         directory, and {REJOIN}"
     )]
     Corrupt {
         /// The file, or the shard and index.
@@ -88,7 +91,7 @@ pub enum Error {
     /// lost.
     #[error(
         "{} changed while in use: {what}. The node is stopping because its writes would be lost. Restore \
-         the directory and restart the node, or start it with an empty directory to rejoin as a new member",
+         the directory and restart the node, or, if it is lost, start with a new one to rejoin as a new member",
         .path.display()
     )]
     Gone {
@@ -152,7 +155,7 @@ pub enum Error {
         path: PathBuf,
     },
     /// A backup was to become this directory, and did not.
-    #[error("a restore into {} did not finish: run it again, or empty the directory", .path.display())]
+    #[error("a restore into {} did not finish: run it again", .path.display())]
     HalfRestored {
         /// The data directory.
         path: PathBuf,

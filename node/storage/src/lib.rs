@@ -10,7 +10,7 @@
 //!                    with a .new sibling while a snapshot is being received
 //!   pod              the pod in which the node was last a member, if it runs in one
 //!   restoring        marker that exists until a restore completes
-//!   aside-<n>/       files set aside from an earlier, corrupt incarnation; never read
+//!   aside-<n>/       files set aside from an earlier incarnation; never read or deleted
 //! ```
 //!
 //! Guarantees by module:
@@ -36,6 +36,7 @@ mod error;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 pub mod identity;
+pub mod left_out;
 pub mod legacy;
 pub mod log;
 mod map;

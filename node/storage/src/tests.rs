@@ -198,6 +198,7 @@ fn wiping_a_data_directory_completes_even_if_interrupted_by_a_crash() {
     let tmp = tempfile::tempdir().unwrap();
     used(tmp.path());
     fs::create_dir(tmp.path().join("lost+found")).unwrap();
+    fs::create_dir(tmp.path().join("aside-1")).unwrap();
     DataDir::open(tmp.path()).unwrap().note_pod("one").unwrap();
     assert_eq!(DataDir::pod(tmp.path()).as_deref(), Some("one"));
     // The crash was here: some files are gone, and nothing says any more whose the others are.
@@ -208,6 +209,7 @@ fn wiping_a_data_directory_completes_even_if_interrupted_by_a_crash() {
         assert_eq!((dir.contents(), dir.has_set_aside()), (Contents::New, true));
         assert_eq!(DataDir::pod(tmp.path()), None);
         assert!(!tmp.path().join("log").exists() && tmp.path().join("lost+found").exists());
+        assert!(tmp.path().join("aside-1").exists(), "it may be the last copy of something");
         assert!(matches!(DataDir::discard(tmp.path()), Err(Error::InUse { .. })));
         drop(dir);
         used(tmp.path());

@@ -28,6 +28,8 @@ const MAP_BYTES_MAX: u64 = 8 << 30;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 /// A larger cluster has at least so many voters.
 const VOTERS_MIN: usize = 3;
+/// Bounds the real time of one advance. After so many stops, it skips the rest at once.
+const SCHEDULE_STOPS_MAX: usize = 5000;
 const POLL: Duration = Duration::from_millis(10);
 
 /// The nodes `n1`, `n2` and so on, on the caller's runtime. Their indexes start at 0.
@@ -177,8 +179,36 @@ impl Nodes {
         }
     }
 
-    /// Moves the clock forward, and waits until every shard has applied the new time.
+    /// Moves the clock forward, and waits until every shard has applied the new time. It stops whenever a
+    /// schedule is due, so that each occurrence is published.
     pub async fn advance(&self, by: Duration) -> io::Result<()> {
+        let mut left = by;
+        for _ in 0..SCHEDULE_STOPS_MAX {
+            let Some(step) = self.run_schedules().await?.filter(|step| *step < left) else { break };
+            self.skip(step).await?;
+            left -= step;
+        }
+        self.skip(left).await?;
+        self.run_schedules().await.map(drop)
+    }
+
+    /// Publishes what is due in all shards. Returns the time until the next schedule is.
+    async fn run_schedules(&self) -> io::Result<Option<Duration>> {
+        let waits = &Mutex::new(Vec::new());
+        self.on_each_shard(|shard| async move {
+            let node = self.leaders().into_iter().find(|(_, it)| it.id() == shard.id())?.0;
+            let service = self.running.lock()[node].as_ref()?.service().clone();
+            // The leader's state may not have every committed schedule yet.
+            shard.read(|_| ()).await.ok()?;
+            let next_ms = service.run_schedules(shard.id()).await.ok()?;
+            waits.lock().extend(next_ms.map(|at| at.saturating_sub(shard.time.now_ms())));
+            Some(())
+        })
+        .await?;
+        Ok(waits.lock().iter().min().map(|ms| Duration::from_millis(*ms)))
+    }
+
+    async fn skip(&self, by: Duration) -> io::Result<()> {
         let (producers, mut left) = (self.producers.endangered(by), by);
         // Each step is shorter than the longest time to live, which the sessions get until the last.
         let step_max = if producers.is_empty() { by } else { Duration::from_millis(PRODUCER_TTL_MS_MAX / 2) };

@@ -94,3 +94,12 @@ fn parked_messages_are_grouped_by_failure_type_and_redriven_by_type_or_position(
     assert_eq!(found(&api, "state=parked"), [4]);
     api.call(&format!("POST {SUB}/parked/discard"), r#"{"positions":[]}"#).fails(400, "1 to 1000");
 }
+
+#[test]
+fn newer_partial_matches_do_not_crowd_out_exact_ones() {
+    let (_cluster, api) = single(&[], "");
+    let exact = [json!({ "key": "o-1", "body": "" }), json!({ "json": { "order": "o-1" } })];
+    publish(&api, "q", exact.into_iter().chain((100..150).map(|n| json!({ "body": format!("o-{n}") }))));
+    let found = api.get("/v1/search?text=o-1");
+    assert_eq!(each(&found["subscriptions"][0]["messages"], "position")[..2], [1, 2]);
+}

@@ -8,7 +8,7 @@ fn until_whole(cluster: &Cluster) {
     until("three replicas of each shard", s(90), || shards(cluster).iter().all(is_whole).then_some(()));
 }
 
-fn wipe(cluster: &mut Cluster, index: usize) {
+pub(super) fn wipe(cluster: &mut Cluster, index: usize) {
     cluster.kill(index);
     std::fs::remove_dir_all(&cluster.nodes()[index].data_dir).expect("the directory is removed");
 }

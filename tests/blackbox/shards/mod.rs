@@ -5,10 +5,12 @@ mod bank;
 mod disasters;
 mod elastic;
 pub mod joins;
+mod outages;
 mod partition_commands;
 mod partitions;
 mod passing;
 mod routing;
+mod survivors;
 
 use serde_json::Value;
 
@@ -64,6 +66,10 @@ fn hosts(cluster: &Cluster, shard: u64) -> Vec<usize> {
 fn pin(cluster: &Cluster, shard: u64, wanted: [usize; 3]) {
     run(cluster, "cluster rebalance --wait").ok();
     run(cluster, "cluster rebalance --pause").ok();
+    move_to(cluster, shard, wanted);
+}
+
+fn move_to(cluster: &Cluster, shard: u64, wanted: [usize; 3]) {
     loop {
         let now = hosts(cluster, shard);
         let from = now.iter().find(|index| !wanted.contains(index));

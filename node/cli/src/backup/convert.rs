@@ -17,7 +17,7 @@ Examples:
     quorate cluster convert old/n2 --allow-minority --data-dir ./rescued
 
 The old directories are only read. Start the node with `quorate serve`. The
-other nodes join it with empty data directories.
+other nodes join it with new data directories.
 ")]
 pub(crate) struct Args {
     /// Data directories of the stopped nodes, at least of a majority. The most recent one is converted.

@@ -8,6 +8,7 @@ use super::place::Place;
 use super::report;
 use crate::Failure;
 use crate::options::Options;
+use crate::outage::Needs;
 use crate::output::print_line;
 use crate::stop::Stop;
 use crate::units::rate;
@@ -40,7 +41,7 @@ pub(crate) async fn run(Args { path, rate, options }: Args) -> Result<(), Failur
             "specify a file, or use a pipe",
         ));
     }
-    let backup = options.client()?.cluster().backup(Some(rate)).await?;
+    let backup = options.connect_to(Needs::All).await?.cluster().backup(Some(rate)).await?;
     let bytes = stream::try_unfold(backup, |mut backup| async {
         Ok(backup.next().await?.map(|bytes| (bytes, backup)))
     });

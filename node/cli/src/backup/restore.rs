@@ -120,7 +120,7 @@ pub(super) fn failed(error: &StartError) -> Failure {
         StartError::Config(_) => Failure::usage(error.to_string(), ""),
         StartError::Storage(Error::Identity { path, what }) if what.contains("already") => Failure::new(
             format!("{} already contains a node's data", path.display()),
-            "set --data-dir to an empty directory",
+            "keep it, and set --data-dir to another, empty directory",
         ),
         StartError::Storage(Error::NoSpaceForSnapshot { needed_bytes, free_bytes, .. }) => {
             let [needed, free] = [*needed_bytes, *free_bytes].map(bytes_for_people);

@@ -8,6 +8,7 @@ mod plan;
 mod process;
 mod report;
 mod stage;
+mod suspects;
 mod timeline;
 mod trial;
 

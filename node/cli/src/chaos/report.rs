@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
+use super::suspects;
 use super::timeline::{Content, Event, Kind, Place, Reason};
 use super::trial::Trial;
 use crate::json::printable;
 use crate::terminal::masked;
 use crate::units::many;
 
-const TEXT_MESSAGES_MAX: usize = 4;
 const TEXT_EVENTS_MAX: usize = 60;
 const TEXT_OUTPUT_LINES_MAX: usize = 25;
 const TIMING: &str = "The fault plan repeats, but thread timing does not, so a run can still pass.";
@@ -35,10 +35,8 @@ pub(super) struct Report<'a> {
 impl<'a> Report<'a> {
     pub(super) fn new(seed: Option<u64>, trial: &'a Trial, command: String) -> Self {
         let affected = trial.timeline.affected();
-        let mut followed = Vec::from_iter(affected.keys().copied());
-        followed.sort_by_key(|place| affected[place]);
-        let direct = affected.values().filter(|reason| **reason != Reason::Redelivered).count();
-        followed.truncate(direct.clamp(2, TEXT_MESSAGES_MAX));
+        let output = trial.outputs.first().map_or("", |(_, output)| output);
+        let followed = suspects::choose(&trial.timeline, &affected, output);
         Self { seed, trial, command, affected, followed }
     }
 
@@ -59,6 +57,28 @@ impl<'a> Report<'a> {
             .events
             .iter()
             .filter(move |it| is_general(it) || it.messages.iter().any(&is_shown))
+    }
+
+    /// The faults, the events of the followed messages, and the redeliveries of all others. If these are too
+    /// many, the least telling are left out, and counted.
+    fn short_timeline(&self) -> (Vec<&Event>, usize) {
+        let rank = |event: &Event| {
+            let followed = self.followed.iter().position(|place| event.messages.contains(place));
+            match (event.kind, followed) {
+                (Kind::Fault, _) => Some((0, 0)),
+                (Kind::Redelivered | Kind::Published, Some(nth)) => Some((1, nth)),
+                (_, Some(nth)) => Some((2, nth)),
+                (Kind::Note, None) => Some((3, 0)),
+                (Kind::Redelivered, None) => Some((4, 0)),
+                _ => None,
+            }
+        };
+        let all = &self.trial.timeline.events;
+        let mut ranked = Vec::from_iter(all.iter().enumerate().filter_map(|(at, it)| Some((rank(it)?, at))));
+        ranked.sort_unstable();
+        let omitted = ranked.drain(ranked.len().min(TEXT_EVENTS_MAX)..).count();
+        ranked.sort_unstable_by_key(|(_, at)| *at);
+        (ranked.into_iter().map(|(_, at)| &all[at]).collect(), omitted)
     }
 
     fn content(&self, place: &Place) -> String {
@@ -91,14 +111,15 @@ impl<'a> Report<'a> {
         if self.affected.len() > self.followed.len() {
             let _ = writeln!(text, "  and {} more in the report", self.affected.len() - self.followed.len());
         }
-        let rows = Vec::from_iter(self.events(|place| self.followed.contains(&place)).map(cells));
+        let (events, omitted) = self.short_timeline();
+        let rows = Vec::from_iter(events.into_iter().map(|event| cells(event, &self.followed)));
         let width = rows.iter().map(|[_, messages, _]| messages.chars().count()).max();
         text.push_str(width.map_or("", |_| "\nTimeline:\n"));
-        for [time, messages, what] in rows.iter().take(TEXT_EVENTS_MAX) {
+        for [time, messages, what] in &rows {
             let _ = writeln!(text, "  {time:>9}  {messages:0$}  {what}", width.unwrap_or(0));
         }
-        if rows.len() > TEXT_EVENTS_MAX {
-            let _ = writeln!(text, "  and {} more in the report", rows.len() - TEXT_EVENTS_MAX);
+        if omitted > 0 {
+            let _ = writeln!(text, "  and {omitted} more in the report");
         }
         let _ = write!(text, "\nTo repeat it:\n  {}", self.command);
         if !self.trial.injected.0.is_empty() {
@@ -150,7 +171,7 @@ impl<'a> Report<'a> {
         let mut html = "<table><tr><th>Time<th>Message<th>Event<th>Content</tr>\n".to_owned();
         for event in events {
             let class = if event.kind == Kind::Fault { " class=fault" } else { "" };
-            let [time, messages, what] = cells(event).map(|cell| escape(&cell));
+            let [time, messages, what] = cells(event, &self.followed).map(|cell| escape(&cell));
             let content =
                 escape(&event.messages.first().map(|place| self.content(place)).unwrap_or_default());
             let _ = writeln!(
@@ -171,11 +192,15 @@ impl<'a> Report<'a> {
 }
 
 /// The time, the messages and the text of an event.
-fn cells(event: &Event) -> [String; 3] {
+fn cells(event: &Event, followed: &[&Place]) -> [String; 3] {
     let messages = match &event.messages[..] {
         [] => String::new(),
         [only] => only.to_string(),
-        [first, others @ ..] => format!("{first} and {} more", others.len()),
+        [first, others @ ..] => {
+            let named =
+                followed.iter().copied().find(|place| event.messages.contains(place)).unwrap_or(first);
+            format!("{named} and {} more", others.len())
+        }
     };
     let marker = if event.kind == Kind::Fault { "FAULT: " } else { "" };
     [
@@ -187,4 +212,38 @@ fn cells(event: &Event) -> [String; 3] {
 
 fn escape(text: &str) -> String {
     masked(text).replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_machine::message::Message;
+
+    use super::*;
+    use crate::chaos::timeline::Timeline;
+
+    #[test]
+    fn the_printed_timeline_has_the_repeated_message_that_the_check_names() {
+        let mut timeline = Timeline::new();
+        let place = |position| Place::new("", "orders", position);
+        for n in 1..=200 {
+            let body = format!(r#"{{"order":"o-{n}"}}"#).into();
+            timeline.describe(&place(n), &Message { body, ..Message::default() });
+            timeline.add(Kind::Delivered, "delivered", vec![place(n)]);
+        }
+        timeline.add(Kind::Fault, "workers killed", (1..=6).map(place).collect());
+        (7..=200).for_each(|n| timeline.add(Kind::Redelivered, "delivered again", vec![place(n)]));
+        let trial = Trial {
+            injected: Default::default(),
+            status: Some(1),
+            took: Default::default(),
+            timeline,
+            outputs: vec![("check".into(), "AssertionError: order o-173 was charged twice".into())],
+            exited: Vec::new(),
+        };
+        let text = Report::new(None, &trial, String::new()).text();
+        let rows = Vec::from_iter(text.lines().filter(|line| line.contains(" s  ")));
+        let has = |words: [&str; 2]| rows.iter().any(|row| words.iter().all(|word| row.contains(word)));
+        assert!(has(["orders #173 ", "delivered again"]) && has(["orders #1 ", "FAULT"]), "{text}");
+        assert_eq!(rows.len(), TEXT_EVENTS_MAX);
+    }
 }

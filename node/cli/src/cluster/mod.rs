@@ -14,6 +14,7 @@ use serde_json::json;
 
 use super::Failure;
 use super::options::Options;
+use super::outage::Needs;
 use super::output::{Format, print_json, print_line};
 use super::watch::Watch;
 
@@ -180,7 +181,8 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
         Cmd::Status { watch, options } => status::run(None, watch, &options).await,
         Cmd::TransferLeader { name, shard, options } => {
-            let leader = options.client()?.cluster().shard(shard).transfer_leader(name.as_deref()).await?;
+            let client = options.connect_to(Needs::Shard(shard)).await?;
+            let leader = client.cluster().shard(shard).transfer_leader(name.as_deref()).await?;
             match options.output {
                 Format::Json => print_json(&json!({ "leader": leader })),
                 Format::Table => print_line(&format!("{leader} is the leader")),

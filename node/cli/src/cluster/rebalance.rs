@@ -1,12 +1,13 @@
 //! `quorate cluster rebalance`: shows, pauses or awaits the balancing of replicas and leaders.
 
-use quorate_client::{Layout, PlannedMove};
+use quorate_client::{Layout, PlannedMove, ShardInfo};
 use serde_json::json;
 
 use crate::Failure;
 use crate::options::Options;
+use crate::outage::Needs;
 use crate::output::{Format, print_json, print_line};
-use crate::shard::{route, wait};
+use crate::shard::{blocked, route, wait};
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -37,9 +38,12 @@ pub(crate) struct Args {
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
-    let cluster = args.options.client()?.cluster();
+    let is_change = args.pause || args.resume;
+    let client =
+        if is_change { args.options.connect_to(Needs::Shard(0)).await? } else { args.options.client()? };
+    let cluster = client.cluster();
     let mut layout = cluster.layout().await?;
-    if args.pause || args.resume {
+    if is_change {
         cluster.set_balancing_paused(args.pause).await?;
         layout.paused = args.pause;
     }
@@ -58,7 +62,13 @@ fn print(layout: &Layout, format: Format) -> Result<(), Failure> {
             moving.map(|it| json!({ "shard": it.id, "from": it.from, "to": it.to })).collect();
         let step = |it: &PlannedMove| json!({ "shard": it.shard, "from": it.from, "to": it.to, "leadership": it.leadership });
         let planned: Vec<_> = layout.planned.iter().map(step).collect();
-        return print_json(&json!({ "paused": layout.paused, "moving": moving, "planned": planned }));
+        let mut object = json!({ "paused": layout.paused, "moving": moving, "planned": planned });
+        let reason = |it: &ShardInfo| Some(json!({ "shard": it.id, "reason": it.blocked.as_ref()? }));
+        let reasons: Vec<_> = layout.shards.iter().filter_map(reason).collect();
+        if !reasons.is_empty() {
+            object["blocked"] = reasons.into();
+        }
+        return print_json(&object);
     }
     for shard in moving.clone() {
         print_line(&format!(
@@ -74,8 +84,10 @@ fn print(layout: &Layout, format: Format) -> Result<(), Failure> {
             route(from.as_deref(), to.as_deref())
         ))?;
     }
+    blocked(layout).try_for_each(|line| print_line(&line))?;
     print_line(match (layout.paused, layout.planned.len() + moving.count()) {
         (true, _) => "balancing is paused",
+        (false, 0) if blocked(layout).next().is_some() => "balancing is blocked",
         (false, 0) => "the cluster is balanced",
         (false, _) => "balancing is on",
     })

@@ -1,10 +1,11 @@
 //! `quorate cluster recover`: restores service after a majority of the members is permanently lost.
 
-use quorate_client::Survivor;
+use quorate_client::{Cluster, Layout, Survivor};
 use serde_json::json;
 
 use crate::Failure;
 use crate::options::Options;
+use crate::outage::{LAYOUT_TIMEOUT, unreachable};
 use crate::output::{Format, print_json, print_line, print_table};
 use crate::table::{table, verdict};
 
@@ -34,7 +35,8 @@ Examples:
 
 Recovery is rejected while a majority is reachable, or if another member has a
 longer log. Data that only the lost members had is gone, even if it was
-acknowledged. Never restart the lost members with their old data.
+acknowledged. The other survivors rejoin by themselves and keep their data
+shards: do not empty their directories.
 ")]
     Apply {
         /// Member name, as shown by `cluster recover plan`.
@@ -50,11 +52,11 @@ acknowledged. Never restart the lost members with their old data.
 pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
         Cmd::Plan { shard, options } => {
-            let survivors = options.client()?.cluster().shard(shard).survivors().await?;
-            plan(&survivors, shard, options.output)
+            let (cluster, layout) = reach(shard, &options).await?;
+            plan(&cluster.survivors().await?, shard, &layout, options.output)
         }
         Cmd::Apply { name, shard, options } => {
-            options.client()?.cluster().shard(shard).recover(&name).await?;
+            reach(shard, &options).await?.0.recover(&name).await?;
             match options.output {
                 Format::Json => print_json(&json!({ "recovers": name })),
                 Format::Table => {
@@ -65,7 +67,71 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     }
 }
 
-fn plan(survivors: &[Survivor], shard: u32, output: Format) -> Result<(), Failure> {
+/// Only a node with a replica can answer for a shard, and the endpoints need not include one.
+async fn reach(id: u32, options: &Options) -> Result<(Cluster, Layout), Failure> {
+    let client = options.client()?;
+    let layout = match client.with_timeout(client.timeout().max(LAYOUT_TIMEOUT)).cluster().layout().await {
+        Err(error) if error.is_no_leader() => return Err(error.into()),
+        // An older server has no data shards.
+        found => found.unwrap_or_default(),
+    };
+    let Some(shard) = layout.shards.iter().find(|it| it.id == id && layout.shards.len() > 1) else {
+        return Ok((client.cluster().shard(id), layout));
+    };
+    let hosts = layout.nodes.iter().filter(|node| node.reachable && shard.uses(&node.name));
+    let hosts: Vec<&str> = hosts.map(|node| node.client_addr.as_str()).collect();
+    if hosts.is_empty() {
+        let what = format!("no replica of shard {id} is reachable: it is on {}", shard.nodes.join(", "));
+        let restore = if id == 0 {
+            "quorate cluster restore".into()
+        } else {
+            format!("quorate cluster restore --shard {id}")
+        };
+        let action = format!(
+            "start one of these nodes with its data. Only if all their disks are lost, see `{restore}`"
+        );
+        return Err(Failure { code: 4, retry: true, ..Failure::new(what, action) });
+    }
+    let cluster = options.client_with(&hosts)?.cluster().shard(id);
+    Ok((cluster, layout))
+}
+
+/// What a recovery from `chosen` means for the other survivors, and for the data shards.
+fn consequences(survivors: &[Survivor], chosen: &str, id: u32, layout: &Layout) -> Vec<String> {
+    let others = survivors.iter().filter(|one| one.last.is_some() && one.name != chosen);
+    let others = others.map(|one| one.name.as_str()).collect::<Vec<_>>().join(", ");
+    let mut lines = Vec::new();
+    if !others.is_empty() {
+        lines.push(format!(
+            "The other survivors ({others}) set their replicas of shard {id} aside and rejoin by themselves. They \
+             keep their other shards: do not empty their directories"
+        ));
+    }
+    let data_shards = || layout.shards.iter().filter(|it| id == 0 && it.id != 0);
+    for shard in data_shards().filter(|it| it.tolerance < 0) {
+        let away = unreachable(shard, layout);
+        let left: Vec<&str> =
+            shard.nodes.iter().map(String::as_str).filter(|it| !away.contains(it)).collect();
+        let id = shard.id;
+        lines.push(match left[..] {
+            [] => format!("Shard {id} has no reachable replica: start one of {}, or restore it", away.join(", ")),
+            _ => format!(
+                "Shard {id} has no quorum, and survives on {}: afterwards, run `quorate cluster recover plan --shard \
+                 {id}`",
+                left.join(", ")
+            ),
+        });
+    }
+    let healthy: Vec<String> =
+        data_shards().filter(|it| it.tolerance >= 0).map(|it| it.id.to_string()).collect();
+    if !healthy.is_empty() {
+        lines
+            .push(format!("Data shards that have a quorum, and keep all their data: {}", healthy.join(", ")));
+    }
+    lines
+}
+
+fn plan(survivors: &[Survivor], shard: u32, layout: &Layout, output: Format) -> Result<(), Failure> {
     let of_shard = if shard == 0 { String::new() } else { format!(" --shard {shard}") };
     let longest = survivors.iter().filter_map(|one| one.last).max();
     let chosen = survivors.iter().find(|one| one.last.is_some() && one.last == longest);
@@ -99,6 +165,9 @@ fn plan(survivors: &[Survivor], shard: u32, output: Format) -> Result<(), Failur
         _ => "no member is reachable".into(),
     };
     print_line(&line)?;
+    if let Some(chosen) = chosen.filter(|_| answering <= count / 2) {
+        consequences(survivors, &chosen.name, shard, layout).iter().try_for_each(|line| print_line(line))?;
+    }
     let mut out = table(&["NAME", "ID", "VOTER", "ANSWERS", "TERM", "LAST"]);
     for one in survivors {
         let figure = |value: Option<u64>| value.map_or_else(|| "-".to_owned(), |value| value.to_string());

@@ -8,10 +8,11 @@ use serde_json::json;
 
 use crate::Failure;
 use crate::options::Options;
+use crate::outage::Needs;
 use crate::output::{Format, print_json, print_line};
 
 pub(super) async fn remove(name: &str, cancel: bool, options: &Options) -> Result<(), Failure> {
-    let cluster = options.client()?.cluster();
+    let cluster = options.connect_to(Needs::Shard(0)).await?.cluster();
     let (key, line) = if cancel {
         cluster.set_leaving(name, false).await?;
         ("kept", "stays in the cluster")
@@ -43,7 +44,7 @@ async fn vacate(cluster: &Cluster, names: &[String]) -> Result<(), Failure> {
 /// Removes the members whose number is `to` or more, the highest first. Each leaves before the next one is
 /// asked to, so that a majority is there all the time.
 pub(super) async fn run(to: u64, options: &Options) -> Result<(), Failure> {
-    let cluster = options.client()?.cluster();
+    let cluster = options.connect_to(Needs::Shard(0)).await?.cluster();
     let members = cluster.members().await?.members;
     let surplus = surplus(members.into_iter().map(|member| member.name).collect(), to)?;
     vacate(&cluster, &surplus).await?;

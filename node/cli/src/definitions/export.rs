@@ -8,6 +8,7 @@ use super::document::Document;
 use super::subscription::Subscription;
 use crate::Failure;
 use crate::options::Options;
+use crate::outage::Needs;
 use crate::output::{Format, print_bytes_line, print_json, warn};
 
 #[derive(clap::Args)]
@@ -24,7 +25,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(Args { options }: Args) -> Result<(), Failure> {
-    let client = options.client()?;
+    let client = options.connect_to(Needs::All).await?;
     let mut document = Document::fetch(&client, None).await?;
     drop_dead_rules(&client, &mut document).await;
     if document.namespaces.values().flat_map(|it| it.queues.values()).any(|queue| queue.kafka_topic) {

@@ -11,6 +11,7 @@ use super::document::Document;
 use super::plan::{Action, Spread, Step, plan, unlisted};
 use crate::Failure;
 use crate::options::Options;
+use crate::outage::Needs;
 use crate::output::{Format, print_json, print_line, warn};
 use crate::partition::adding;
 use crate::units::many;
@@ -38,7 +39,8 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(Args { file, dry_run, options }: Args) -> Result<(), Failure> {
-    let (wanted, client) = (read(&file)?, options.client()?);
+    let wanted = read(&file)?;
+    let client = options.connect_to(Needs::Shard(0)).await?;
     if wanted == Document::default() {
         warn(&format!("{file} defines no namespaces and no users"));
     }

@@ -288,6 +288,9 @@ impl Plan {
     ) -> Result<(), Failure> {
         check_count(there, wanted)?;
         wanted.check_kind(there)?;
+        if there.map_or(wanted.partitions, |there| there.partitions) > Some(1) {
+            wanted.check_partitioned()?;
+        }
         let mut new = Queue::of(wanted.settings())?;
         // A topic's retention follows its Kafka settings.
         if let Some(there) = there.filter(|there| there.kafka_topic) {
@@ -340,6 +343,8 @@ impl Plan {
         wanted: &Subscription,
     ) -> Result<(), Failure> {
         let new = Subscription::of(wanted.settings()?)?;
+        let valid = wanted.limits.options().validate(wanted.settings()?.order);
+        valid.map_err(|error| Failure::new(error.to_string().replace('_', "-"), "correct the limits"))?;
         let limits =
             (there.map(|old| old.limits.clone()).unwrap_or_default(), Limits::of(wanted.limits.options()));
         match &there.map(|old| Subscription { limits: Limits::default(), ..old.clone() }) {

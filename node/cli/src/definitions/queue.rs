@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_client::QueueSettings;
+use quorate_client::{DeliveryOrder, QueueOptions, QueueSettings};
 
 use super::subscription::Subscription;
 use super::topology::Options;
@@ -74,6 +74,37 @@ impl Queue {
             "it is a Kafka topic in the file, and the cluster has no such topic",
             "create the topic with a Kafka client first, or remove it from the file",
         ))
+    }
+
+    /// Refuses what a partitioned queue cannot have. By the time that the cluster does, the import may have
+    /// created data shards for good.
+    pub(super) fn check_partitioned(&self) -> Result<(), Failure> {
+        let unsupported = |what: String| {
+            Err(Failure::new(
+                format!("a partitioned queue cannot have {what}"),
+                "remove that, or use a queue without partitions",
+            ))
+        };
+        for (name, sub) in &self.subscriptions {
+            if sub.settings()?.order == DeliveryOrder::Total {
+                return unsupported(format!("total order, as in the subscription {name}"));
+            }
+            if sub.limits.rate != 0 || sub.limits.max_concurrency != 0 {
+                return unsupported(format!("rate or max-concurrency limits, as in the subscription {name}"));
+            }
+        }
+        let options = QueueOptions::from(self.options.clone().unwrap_or_default());
+        let refused = [
+            ("auto-delete", options.auto_delete),
+            ("expires", options.expires.is_some()),
+            ("single-active", options.single_active),
+            ("ready-limit", options.ready_limit.is_some()),
+            ("dead-letter-exchange", options.dead_letter.is_some()),
+        ];
+        match refused.into_iter().find(|(_, is_set)| *is_set) {
+            Some((name, _)) => unsupported(format!("the option {name}")),
+            None => Ok(()),
+        }
     }
 
     pub(super) fn settings(&self) -> QueueSettings {

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use quorate_machine::read;
 use quorate_node::offline::Stopped;
-use quorate_storage::{DataDir, shard_dirs};
+use quorate_storage::DataDir;
 use quorate_terms::partitions::bind;
 
 use crate::output::{Format, warn};
@@ -54,7 +54,7 @@ pub(super) struct Args {
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     partition::check_namespace(&args.namespace)?;
     let node = stopped::open(&args.dir, args.shard).await?;
-    if let Some(what) = DataDir::damage(&shard_dirs::path(&args.dir, args.shard)) {
+    if let Some(what) = DataDir::damage(&stopped::replica_path(&args.dir, args.shard)) {
         warn(&format!("the node detected corruption: {what}"));
     }
     let caught_up = node.catch_up();

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::Failure;
 use super::options::Options;
+use super::outage::Needs;
 use super::output::warn;
 use super::partition::{self, OfQueue};
 use super::stop::Stop;
@@ -102,7 +103,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         input.expect_json();
     }
     let mut stop = Stop::listen()?;
-    let part = OfQueue { partition: args.partition }.bind(&args.options.client()?, &args.queue).await?;
+    let needs = if is_one { Needs::Namespace } else { Needs::Partition(args.partition.unwrap_or(0)) };
+    let client = args.options.connect_to(needs).await?;
+    let part = OfQueue { partition: args.partition }.bind(&client, &args.queue).await?;
     let queue = part.client.raw_queue(&args.queue);
     // Stopping at a refusal sends everything through one partition, which hides the positions in the others.
     let producer = queue.producer().window(args.window).end_with_refusal(!is_one).open().await?;

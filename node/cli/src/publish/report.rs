@@ -1,6 +1,6 @@
 //! Reports how many lines of the input were published, and which were not.
 
-use quorate_client::{Error, Receipt};
+use quorate_client::{Error, Reason, Receipt};
 use serde_json::json;
 
 use crate::Failure;
@@ -36,6 +36,8 @@ pub(super) struct Report {
     pub(super) failed: Option<(u64, Error)>,
     /// First line whose outcome is unknown.
     unknown_from: Option<u64>,
+    /// That line is committed, and waits for its partition.
+    is_in_transit: bool,
     pub(super) seconds: f64,
 }
 
@@ -80,6 +82,7 @@ impl Report {
     pub(super) fn sent_and_failed(&mut self, line: u64, error: Error) {
         if self.unknown_from.is_none() && matches!(error, Error::Unknown { .. }) {
             self.unknown_from = Some(line);
+            self.is_in_transit = error.reason() == Some(&Reason::InTransit);
         }
         self.not_sent(line, error);
     }
@@ -156,6 +159,9 @@ impl Report {
             text.push_str(&format!(", including all lines up to {}", self.complete_to));
         }
         match self.unknown_from {
+            Some(line) if self.is_in_transit => {
+                text.push_str(&format!("; line {line} is in transit, and later lines are not confirmed"))
+            }
             Some(line) => text.push_str(&format!("; the outcome is unknown from line {line} on")),
             None => text.push_str("; nothing else was stored"),
         }

@@ -3,6 +3,7 @@
 use quorate_client::{Client, Error};
 use tokio::time::timeout;
 
+use super::restored;
 use crate::output::warn;
 use crate::partition::{LOOKUP_MAX, Part, ask_each, count_of, list_text};
 
@@ -20,11 +21,15 @@ pub(super) async fn warnings(client: &Client, name: &str) -> Result<Vec<String>,
     let parts = Part::all(client, partitions);
     let ask = async |client: &Client| match timeout(LOOKUP_MAX, client.queues().check(name)).await {
         Ok(Ok(check)) => Ok(check.warnings),
+        Ok(Err(error)) if restored::is_lacking(&error) => Ok(vec![restored::lacking(name, partitions)]),
         _ => Ok(vec!["no answer; `quorate shard list` shows the state of the shards".to_owned()]),
     };
     let mut found: Vec<(String, Vec<u32>)> = Vec::new();
     for (number, warnings) in (0..).zip(ask_each(&parts, ask).await) {
-        for warning in warnings.unwrap_or_default() {
+        let own = format!("partition {number}: ");
+        for warning in warnings
+            .unwrap_or_else(|down| vec![format!("{}; {}", down.what.trim_start_matches(&own), down.action)])
+        {
             match found.iter_mut().find(|(known, _)| *known == warning) {
                 Some((_, numbers)) => numbers.push(number),
                 None => found.push((warning, vec![number])),

@@ -107,7 +107,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         args.queue_options.check_partitioned()?;
     }
     let new = NewQueue { settings: args.settings()?, default_subscription };
-    let client = args.options.client()?;
+    let client = args.options.connect().await?;
     let is_declared = partitions == 0 && args.queue_options.declare(&client, &args.name, &new).await?;
     let queues = client.queues();
     let created = if partitions > 0 {

@@ -4,6 +4,7 @@ pub(crate) mod check;
 pub(crate) mod compression;
 mod create;
 mod options;
+pub(crate) mod restored;
 mod retain;
 mod update;
 
@@ -16,6 +17,7 @@ use self::options::Extras;
 use super::Failure;
 use super::frame::Frame;
 use super::options::Options;
+use super::outage;
 use super::output::{Format, print_json, print_line};
 use super::partition::{Part, list_text};
 use super::stat::{self, Figures};
@@ -97,14 +99,24 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
         Cmd::Create(args) => create::run(args).await,
         Cmd::List { watch, options } => {
-            let queues = watch.client(&options)?.queues();
-            watch.show(&options, async |frame: &mut Frame| list(&queues.list_details().await?, frame)).await
+            let client = watch.connect(&options).await?;
+            let mut listed = Vec::new();
+            let draw = async |frame: &mut Frame| {
+                listed = client.queues().list_details().await?;
+                list(&listed, frame)
+            };
+            watch.show(&options, draw).await?;
+            restored::warn_if_lacking(&listed);
+            outage::warn_if_found(&client);
+            restored::warn_if_forgotten(&client, None).await;
+            Ok(())
         }
         Cmd::Show { name, watch, options } => {
-            let client = watch.client(&options)?;
+            let client = watch.connect(&options).await?;
             let draw = async |frame: &mut Frame| show(&client, &name, frame).await;
             watch.show(&options, draw).await?;
             check::warn_about(&client, &name).await;
+            restored::warn_if_forgotten(&client, Some(&name)).await;
             Ok(())
         }
         Cmd::Update(args) => update::run(args).await,
@@ -218,7 +230,7 @@ fn summary(queue: &QueueInfo, is_complete: bool, frame: &mut Frame) -> Result<()
 impl Destroy {
     /// A client, once the user at a terminal has confirmed the loss of messages. Scripts are not asked.
     async fn confirmed(&self, action: &str) -> Result<Client, Failure> {
-        let client = self.options.client()?;
+        let client = self.options.connect().await?;
         let mut pending = match check::warnings(&client, &self.name).await {
             Err(error) if error.reason() == Some(&quorate_client::Reason::UnknownQueue) => {
                 return Err(error.into());

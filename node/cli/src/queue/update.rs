@@ -86,7 +86,7 @@ pub(crate) struct Args {
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
-    let client = args.options.client()?;
+    let client = args.options.connect().await?;
     let remaps = remaps(&client, &args).await?;
     let limits = args.max_length.is_some() || args.max_bytes.is_some() || args.on_full.is_some();
     let routes = args.no_routes || !args.route.is_empty();
@@ -140,6 +140,9 @@ async fn remaps(client: &Client, args: &Args) -> Result<bool, Failure> {
             format!("queue {name:?} has {now} partitions, and their number cannot be lowered"),
             "create another queue, and fill it with `quorate copy`",
         ));
+    }
+    if wanted > 1 {
+        args.default_subscription.limits.check_partitioned()?;
     }
     if wanted > now && !args.remap_keys {
         return Err(Failure::usage(

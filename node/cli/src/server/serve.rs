@@ -8,8 +8,8 @@ use quorate_node::descriptors;
 use quorate_node::service::traces::Traces;
 use quorate_node::{Components, Config, Node, StartError, pod};
 use quorate_raft::Fatal;
-use quorate_storage::DataDir;
 use quorate_storage::disk::{DiskRunner as _, Threads};
+use quorate_storage::{DataDir, left_out, shard_dirs};
 use tokio::time::Instant;
 
 use super::amqp::Amqp;
@@ -86,6 +86,10 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     let _watchdog = systemd::watchdog();
     let ended = loop {
         let ended = serve(&config, &parts, (&amqp, &kafka), recent.clone(), &stop).await?;
+        if ended.as_ref().is_err_and(|why| rejoins(why, &config)) {
+            once_let_go(async || DataDir::open(&config.data_dir).map(drop).map_err(StartError::from)).await?;
+            continue;
+        }
         let Err(Fatal::Recovers { .. }) = &ended else { break ended };
         once_let_go(|| quorate_node::offline::recover(&config, &parts)).await?;
         tracing::warn!("{name} is now the only member, recovered from its own log");
@@ -101,7 +105,12 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
             "restart the node: in this pod it will join as a new member",
         ));
     }
-    Err(failed(&name, config.pod_uid.is_some(), &why))
+    Err(failed(&config, &why))
+}
+
+/// Whether a recovery has left the node out, and it is to start again as a new member.
+fn rejoins(why: &Fatal, config: &Config) -> bool {
+    matches!(why, Fatal::Removed { .. }) && left_out::is_to_rejoin(&config.data_dir)
 }
 
 fn warn_of_dev_directory(config: &Config) {
@@ -136,7 +145,7 @@ async fn serve(
         why = node.ended() => Err(why),
     };
     // Whoever is to go on needs the time to close its files.
-    if matches!(&ended, Err(why) if !matches!(why, Fatal::Recovers { .. })) {
+    if matches!(&ended, Err(why) if !matches!(why, Fatal::Recovers { .. }) && !rejoins(why, config)) {
         end_in_time();
     }
     tracing::info!("stopping");
@@ -195,14 +204,34 @@ fn wrong(e: settings::Error) -> Failure {
     Failure::usage(e.to_string(), action)
 }
 
+/// Follows advice that takes a directory out of service.
+const KEEP: &str = "Keep the old directory until `quorate cluster status` shows all voters of every shard: it may \
+                    hold the last copy of messages";
+
+/// What to do with a node that was removed.
+fn after_removal(config: &Config) -> String {
+    if config.pod_uid.is_some() {
+        return "to add it back, delete its pod, but not its volume: the new pod joins as a new member"
+            .into();
+    }
+    let rejoin = "to add it back, start it with --join and another, empty data directory";
+    if left_out::is_marked(&config.data_dir) {
+        format!(
+            "{rejoin}. Keep this one: a recovery left it out, so it may hold the last copy of messages, which \
+             `quorate inspect` can extract"
+        )
+    } else if shard_dirs::list(&config.data_dir).is_ok_and(|ids| ids.is_empty()) {
+        rejoin.into()
+    } else {
+        format!("{rejoin}. {KEEP}")
+    }
+}
+
 /// A node that cannot go on.
-fn failed(name: &str, is_in_pod: bool, why: &Fatal) -> Failure {
+fn failed(config: &Config, why: &Fatal) -> Failure {
+    let name = &config.name;
     if let Fatal::Removed { .. } = why {
-        let action = match is_in_pod {
-            true => "to add it back, delete its pod: the replacement pod joins as a new member",
-            false => "to add it back, start it with --join and an empty data directory",
-        };
-        return Failure { code: REMOVED, ..Failure::new(why.to_string(), action) };
+        return Failure { code: REMOVED, ..Failure::new(why.to_string(), after_removal(config)) };
     }
     if let Fatal::Unreadable { .. } = why {
         let action = "restart the node with the version that the other nodes run; its data is unchanged";
@@ -210,7 +239,7 @@ fn failed(name: &str, is_in_pod: bool, why: &Fatal) -> Failure {
     }
     if let Fatal::Differs { .. } = why {
         let action =
-            "check its memory and disk; remove the member, then add it back with an empty data directory";
+            format!("check its memory and disk, then start it with another, empty data directory. {KEEP}");
         return Failure { code: DIFFERS, ..Failure::new(format!("{name} has stopped: {why}"), action) };
     }
     if let Fatal::TooLarge { .. } = why {
@@ -218,8 +247,8 @@ fn failed(name: &str, is_in_pod: bool, why: &Fatal) -> Failure {
              entry should be this large";
         return Failure::new(format!("{name} has stopped: {why}"), action);
     }
-    let action = "check the disk; if its data is corrupt, remove the member and add it back as a new one. \
-                  The other nodes have all acknowledged data";
+    let action = "check the disk, and keep the directory. If its data is corrupt, start the node with --rejoin, \
+                  which sets only the damaged replica aside";
     Failure::new(format!("{name} has stopped: {why}"), action)
 }
 

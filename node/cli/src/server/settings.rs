@@ -372,6 +372,7 @@ fn read_file(path: &Path) -> Result<BTreeMap<String, String>, Error> {
         match value {
             toml::Value::String(text) => Ok((key, text)),
             toml::Value::Integer(number) if is_counted(&key) => Ok((key, number.to_string())),
+            toml::Value::Integer(0) if is_duration(&key) => Ok((key, "0".into())),
             toml::Value::Boolean(on) if is_switch(&key) => Ok((key, on.to_string())),
             other => {
                 let what = match key.as_str() {
@@ -387,14 +388,16 @@ fn read_file(path: &Path) -> Result<BTreeMap<String, String>, Error> {
 }
 
 fn is_switch(key: &str) -> bool {
-    ["rejoin", "insecure", "no-http-api"].contains(&key)
+    ["rejoin", "insecure", "no-http-api"].contains(&key) || default(key).is_some_and(|it| it == "true")
 }
 
 /// Whether a setting may be a plain number: of things, or of bytes.
 fn is_counted(key: &str) -> bool {
-    ["-max", "-reserve", "-per-second", "-rate", "-above", "-keep", "threads"]
-        .iter()
-        .any(|end| key.ends_with(end))
+    default(key).is_some_and(|it| it.parse::<u64>().is_ok() || it.ends_with("iB"))
+}
+
+fn is_duration(key: &str) -> bool {
+    default(key).is_some_and(|it| crate::units::duration(&it).is_ok())
 }
 
 /// `n1=host:7401,n2=host:7401`.
@@ -417,64 +420,5 @@ pub(super) fn millis(key: &'static str, text: &str) -> Result<u64, Invalid> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
-    const TABLE: &str = "| setting | variable | default | |\n|---|---|---|---|\n";
-
-    /// The settings with what the help of `serve` says of them.
-    fn table() -> String {
-        let command = crate::help::command();
-        let serve = command.find_subcommand("serve").expect("the subcommand");
-        let row = |key: &&str| {
-            let flag = serve.get_arguments().find(|arg| arg.get_long() == Some(key)).expect("a flag");
-            let help = flag.get_help().expect("its help").to_string().replace('\n', " ");
-            let help = help.split(" [default:").next().unwrap_or_default().replace('|', "\\|");
-            let default = default(key).map_or_else(String::new, |default| format!("`{default}`"));
-            format!("| `{key}` | `{}` | {default} | {help} |\n", variable(key))
-        };
-        KEYS.iter().map(row).fold(TABLE.to_owned(), |page, row| page + &row)
-    }
-
-    /// `QUORATE_GOLDEN=write` writes the page.
-    #[test]
-    fn every_setting_is_documented() {
-        let written = std::fs::read_to_string(PAGE).expect("the page");
-        let text = written.split("| setting |").next().expect("what stands before the table");
-        let expected = format!("{text}{}", table());
-        if std::env::var("QUORATE_GOLDEN").is_ok_and(|what| what == "write") {
-            std::fs::write(PAGE, &expected).expect("the page is written");
-        } else {
-            assert_eq!(written, expected, "QUORATE_GOLDEN=write writes it anew");
-        }
-    }
-
-    fn of_file(text: &str) -> Result<Config, Error> {
-        let dir = tempfile::tempdir().expect("a directory");
-        let file = dir.path().join("quorate.toml");
-        std::fs::write(&file, text).expect("a file");
-        Settings::gather(BTreeMap::new(), Some(&file))?.config()
-    }
-
-    #[test]
-    fn documented_config_file_parses() {
-        let page = std::fs::read_to_string(PAGE).expect("the page");
-        let file = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).expect("a file");
-        let config = of_file(file).expect("settings");
-        assert_eq!((config.client_connections_max, config.disk_reserve_bytes), (1000, 1 << 30));
-    }
-
-    #[test]
-    fn config_file_with_a_duplicate_setting_or_a_wrong_value_type_is_rejected() {
-        let wrong = |line: &str, says: &str| {
-            let file = format!("name = \"n1\"\nbootstrap = \"n1=127.0.0.1:7401\"\n{line}\n");
-            let error = of_file(&file).expect_err(line).to_string();
-            assert!(error.contains(says), "{line}: {error}");
-        };
-        wrong("data-dir = 5", "data-dir must be a string");
-        wrong("data-dir = \"d\"\ndata_dir = \"e\"", "data-dir is set twice");
-        wrong("data-dir = \"d\"\ninsecure = 1", "insecure must be true or false");
-        wrong("data-dir = \"d\"\nheartbeat = 100", "heartbeat must be a string");
-    }
-}
+#[path = "settings_test.rs"]
+mod tests;

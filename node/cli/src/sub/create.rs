@@ -40,7 +40,7 @@ pub(crate) struct Args {
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let settings = args.flags.settings(args.order)?;
     args.flags.limits.check(settings.order)?;
-    let client = args.options.client()?;
+    let client = args.options.connect().await?;
     if args.flags.limits.limit_deliveries() && crate::partition::count_of(&client, &args.queue).await? > 0 {
         args.flags.limits.check_partitioned()?;
     }

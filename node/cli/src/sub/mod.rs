@@ -103,11 +103,11 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
         Cmd::Create(args) => create::run(args).await,
         Cmd::List { queue, watch, options } => {
-            let subs = watch.client(&options)?.subscriptions(queue);
+            let subs = watch.connect(&options).await?.subscriptions(queue);
             watch.show(&options, async |frame: &mut Frame| list(&subs.list().await?, frame)).await
         }
         Cmd::Show { queue, name, watch, options } => {
-            let client = watch.client(&options)?;
+            let client = watch.connect(&options).await?;
             let look = async |frame: &mut Frame| {
                 let sub = find(&client, &queue, &name).await?;
                 let figures =
@@ -120,15 +120,15 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         }
         Cmd::Update(args) => update::run(args).await,
         Cmd::Delete(named) => {
-            named.options.client()?.subscriptions(&named.queue).delete(&named.name).await?;
+            named.options.connect().await?.subscriptions(&named.queue).delete(&named.name).await?;
             done(&named, "deleted")
         }
         Cmd::Pause(named) => {
-            named.options.client()?.subscriptions(&named.queue).pause(&named.name).await?;
+            named.options.connect().await?.subscriptions(&named.queue).pause(&named.name).await?;
             done(&named, "paused")
         }
         Cmd::Resume(named) => {
-            named.options.client()?.subscriptions(&named.queue).resume(&named.name).await?;
+            named.options.connect().await?.subscriptions(&named.queue).resume(&named.name).await?;
             done(&named, "resumed")
         }
         Cmd::Seek(args) => seek::run(args).await,

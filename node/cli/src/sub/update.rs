@@ -34,7 +34,7 @@ pub(crate) struct Args {
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
-    let client = args.options.client()?;
+    let client = args.options.connect().await?;
     let revision = update_sub(&client, &args.queue, &args.name, &args.flags).await?;
     crate::queue::check::warn_about(&client, &args.queue).await;
     match args.options.output {

@@ -151,12 +151,11 @@ async fn add_other_partitions(
         for queue in queues.iter_mut().filter(|queue| partition < queue.partitions) {
             match &answer {
                 None => queue.unavailable.push(partition),
-                // A queue or subscription that has not reached the partition yet has no messages there.
-                Some(found) => {
-                    let found =
-                        found.binary_search_by(|it| it.name.cmp(&queue.name)).map(|at| &found[at].subs);
-                    found.into_iter().flatten().for_each(|part| queue.add(part));
-                }
+                Some(found) => match found.binary_search_by(|it| it.name.cmp(&queue.name)) {
+                    Ok(at) => found[at].subs.iter().for_each(|part| queue.add(part)),
+                    // The queue has not reached the partition yet, or a restore has lost it there.
+                    Err(_) => queue.unavailable.push(partition),
+                },
             }
         }
     }

@@ -220,7 +220,9 @@ async fn of_all_partitions(caller: &Caller, partitions: u32) -> Result<Vec<Obsta
     let is_empty = answered == partitions && all.iter().all(|one| one.kind != Kind::InTransit);
     for (kind, count) in common {
         // An idle partition is no obstacle while others have messages.
-        let is_common = count == answered && (kind != Kind::Empty || is_empty);
+        // A consumer may be attached to only the partition that did not answer.
+        let is_known = kind == Kind::Paused || answered == partitions;
+        let is_common = is_known && count == answered && (kind != Kind::Empty || is_empty);
         if let Some(first) = all.iter_mut().find(|one| one.kind == kind).filter(|_| is_common) {
             first.partition = None;
         }

@@ -65,8 +65,13 @@ async fn of_all_partitions(caller: &Caller, name: &str, partitions: u32, partial
     let mut answers = ask.each::<Queue>(1..partitions);
     while let Some((partition, answer)) = answers.next().await {
         let part = match answer {
-            // Its definition is still in transit.
-            Err(problem) if problem.reason() == Reason::UnknownQueue => Some((Vec::new(), Vec::new())),
+            Err(problem) if problem.reason() == Reason::UnknownQueue => {
+                whole.warnings.push(format!(
+                    "partition {partition} lacks the queue. If that lasts, as after restoring a shard, run \
+                     `quorate queue update {name} --partitions {partitions}`"
+                ));
+                None
+            }
             answer => partial.accept(answer)?.map(|part| (part.subscriptions, part.warnings)),
         };
         let (subscriptions, warnings) = part.unzip();

@@ -49,6 +49,9 @@ struct Shard {
     state_bytes: u64,
     /// How many more voters can fail; negative without a quorum.
     tolerance: i32,
+    /// Why a replica that has to move cannot.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    blocked: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -88,10 +91,22 @@ async fn list_shards(caller: Caller) -> Result<Response> {
         leaving: is_leaving,
         reachable,
     };
-    let shard = |ShardInfo { entry, leader, namespaces, lag_entries, state_bytes, tolerance }| {
+    let shard = |ShardInfo { entry, leader, namespaces, lag_entries, state_bytes, tolerance, blocked }| {
         let ShardEntry { id, is_active: active, nodes, from, to, .. } = entry;
-        let [leader, from, to] = [leader, from, to].map(unless_default);
-        Shard { id, active, nodes, leader, namespaces, from, to, lag_entries, state_bytes, tolerance }
+        let [leader, from, to, blocked] = [leader, from, to, blocked].map(unless_default);
+        Shard {
+            id,
+            active,
+            nodes,
+            leader,
+            namespaces,
+            from,
+            to,
+            lag_entries,
+            state_bytes,
+            tolerance,
+            blocked,
+        }
     };
     let step = |Move { shard, from, to, is_leadership }| PlannedMove {
         shard,

@@ -114,20 +114,17 @@ async fn partition_of_id(caller: &Caller, partitions: u32) -> Result<u32> {
         published_at: Time,
     }
     let mut answers = caller.again().with("wait_ms", 0).each::<Found>(0..partitions);
-    let (mut latest, mut failed) = (None, None);
+    let mut latest = None;
     while let Some((partition, answer)) = answers.next().await {
         match answer {
             Ok(found) => latest = latest.max(Some((found.published_at, partition))),
             Err(problem) if problem.reason() == Reason::UnknownMessage => {}
-            Err(problem) => failed = Some(problem),
+            // That partition may have a later message with the id.
+            Err(problem) => return Err(problem),
         }
     }
-    match (latest, failed) {
-        (Some((_, partition)), _) => Ok(partition),
-        (None, Some(problem)) => Err(problem),
-        // It says that the id is unknown.
-        (None, None) => Ok(0),
-    }
+    // Without a match, partition 0 says that the id is unknown.
+    Ok(latest.map_or(0, |(_, partition)| partition))
 }
 
 /// Cancel a message by its id

@@ -3,7 +3,7 @@
 use quorate_machine::command::{Layout, NodeEntry, ShardEntry};
 
 use super::{CatalogueError, Directory};
-use crate::cluster::planner::{View, replace};
+use crate::cluster::planner::{Blocked, View, replace};
 use crate::config::REPLICAS_PER_NODE_MAX;
 use crate::shards::ShardId;
 
@@ -66,6 +66,13 @@ impl Directory {
             Ok(layout.shards.iter().filter(may_need).count())
         };
         self.edit(change).await
+    }
+
+    /// On the leader of shard 0: a shard whose replica cannot leave this node.
+    pub fn obstacle_to_leaving(&self, name: &str) -> Option<(ShardId, Blocked)> {
+        let layout = &self.catalogue().layout;
+        let mut all = View::of_leader(self, layout)?.blocked(layout).into_iter();
+        all.find(|(id, _)| layout.shard(*id).is_some_and(|entry| entry.uses(name)))
     }
 
     /// Removes a data node that has no replicas. Returns false for a member of shard 0.

@@ -1,11 +1,15 @@
 //! Changes the layout on the leader of shard 0, and keeps its node records true.
 
+use std::time::Duration;
+
 use bytes::Bytes;
+use futures::future::join_all;
 use quorate_machine::command::{Layout, NodeEntry, Op, PutLayout};
 use quorate_machine::read;
 use quorate_machine::reply::Reply;
 use quorate_machine::versions::OUTBOXES;
 use quorate_raft::types::{Peer, peer_from_wire};
+use tokio::time::timeout;
 
 use super::sync::copy_into;
 use super::{CatalogueError, Directory};
@@ -13,6 +17,7 @@ use crate::shards::{FIRST, Shard};
 
 /// After a data loss in shard 0, this many shard ids may have been used without its knowledge.
 const SHARD_IDS_LOST_MAX: u32 = 1000;
+const COLLECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Directory {
     /// Applies `change` to the current layout, and commits the result if it differs.
@@ -37,6 +42,17 @@ impl Directory {
         }
         self.catalogue_with(&first);
         Ok(result)
+    }
+
+    /// Takes the newest catalogue of all known nodes. The members that a recovery left out send no reports
+    /// until they have rejoined.
+    pub(in crate::cluster) async fn collect_catalogues(&self) {
+        let catalogue = self.catalogue();
+        let ask = |node: &NodeEntry| {
+            let addr = node.peer_addr.clone();
+            timeout(COLLECT_TIMEOUT, async move { self.catch_up(&addr, u64::MAX).await })
+        };
+        join_all(catalogue.layout.nodes.iter().map(ask)).await;
     }
 
     /// Ends the recovery of shard 0, after taking over the newest catalogue that a node has reported.

@@ -36,6 +36,7 @@ use quorate_storage::identity::DATA_NODE;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::planner::Sizes;
 use crate::config::Sharding;
 use crate::shards::error::Unavailable;
 use crate::shards::{FIRST, Shard, ShardId};
@@ -86,6 +87,8 @@ struct Inner {
     news: watch::Sender<()>,
     /// On the leader of shard 0: the last report of each node.
     heard: watch::Sender<BTreeMap<String, Heard>>,
+    /// On the other nodes: from the leader's last answer.
+    sizes: Mutex<Sizes>,
     leaders: leaders::Cache,
     /// Held while the layout is changed.
     editing: tokio::sync::Mutex<()>,
@@ -112,6 +115,7 @@ impl Directory {
             is_caught_up: AtomicBool::new(false),
             news: watch::Sender::default(),
             heard: watch::Sender::default(),
+            sizes: Mutex::default(),
             leaders: leaders::Cache::default(),
             editing: tokio::sync::Mutex::default(),
             placing: tokio::sync::Mutex::default(),

@@ -1,6 +1,7 @@
 //! Every node reports its replicas to the leader of shard 0, and learns in return whether its catalogue is
 //! current. The leader holds its answer back while there is no news, so a change arrives at once.
 
+use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,12 +9,16 @@ use prost::Message as _;
 use quorate_machine::catalogue::Catalogue;
 use quorate_machine::read;
 use quorate_raft::Fatal;
-use quorate_raft::directory::{NodeReport, REPORT_INTERVAL, ReplicaReport, ReportResponse};
+use quorate_raft::directory::{
+    NodeReport, NodeSpace, REPORT_INTERVAL, ReplicaReport, ReportResponse, ShardSize,
+};
 use quorate_raft::peers::Me;
 use quorate_raft::types::{Peer, peer_to_wire};
+use quorate_storage::{left_out, shard_dirs};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Directory;
+use crate::cluster::planner::{Sizes, View};
 use crate::cluster::wanted::Wanted;
 use crate::shards::{FIRST, Shard};
 
@@ -21,6 +26,8 @@ use crate::shards::{FIRST, Shard};
 const PAUSE: Duration = Duration::from_millis(200);
 /// A node counts as up for this long after a report.
 const UP_FOR: Duration = Duration::from_secs(3);
+/// A change raises the catalogue's revision by one, and a recovery to the time in microseconds.
+const RECOVERY_JUMP_MIN: u64 = 1_000_000;
 
 /// A node's last report.
 #[derive(Clone)]
@@ -37,8 +44,8 @@ impl Heard {
 
 impl Directory {
     /// Reports until this data node learns that it was removed. Members of shard 0 learn that from its
-    /// membership.
-    pub async fn keep_reporting(&self, me: &Me) -> Fatal {
+    /// membership. `root` is the node's data directory.
+    pub async fn keep_reporting(&self, me: &Me, root: &Path) -> Fatal {
         let (mut news, mut hint, mut turn) = (self.0.news.subscribe(), None, 0);
         loop {
             let revision = self.refresh().revision;
@@ -69,9 +76,16 @@ impl Directory {
                 }
             };
             if answer.removed && self.is_data_node() {
+                if answer.revision.saturating_sub(revision) >= RECOVERY_JUMP_MIN {
+                    self.mark_left_out(root, addr);
+                }
                 return Fatal::Removed { name: me.name.clone(), id: me.node_id };
             }
             if answer.revision > 0 && self.catch_up(&addr, answer.revision).await {
+                *self.0.sizes.lock() = Sizes {
+                    free_bytes: answer.nodes.into_iter().map(|it| (it.name, it.free_bytes)).collect(),
+                    shard_bytes: answer.shards.into_iter().map(|it| (it.shard, it.bytes)).collect(),
+                };
                 self.0.confirmed.send_replace(Some(Instant::now()));
                 hint = Some(addr);
                 continue;
@@ -80,6 +94,23 @@ impl Directory {
             if hint.is_none() || is_hinted {
                 sleep(PAUSE).await;
             }
+        }
+    }
+
+    /// Has a data node rejoin with its replicas, after a recovery from a member that did not know it.
+    fn mark_left_out(&self, root: &Path, leader_addr: String) {
+        let seeds = [vec![leader_addr], self.seeds(FIRST)].concat();
+        let mark = |ids: Vec<u32>| if ids.is_empty() { Ok(()) } else { left_out::mark(root, &seeds) };
+        if let Err(e) = shard_dirs::list(root).and_then(mark) {
+            tracing::warn!("failed to prepare for rejoining; restart the node to retry: {e}");
+        }
+    }
+
+    /// The sizes that the leader of shard 0 plans with, as last heard.
+    pub fn sizes(&self) -> Sizes {
+        match View::of_leader(self, &self.catalogue().layout) {
+            Some(view) => view.sizes(),
+            None => self.0.sizes.lock().clone(),
         }
     }
 
@@ -100,7 +131,8 @@ impl Directory {
             };
             let removed = first.read(is_gone).await.is_ok_and(|(is_gone, _)| is_gone);
             if removed {
-                return ReportResponse { removed, ..Default::default() };
+                let revision = self.catalogue_with(&first).revision;
+                return ReportResponse { removed, revision, ..Default::default() };
             }
         }
         if self.record(report) {
@@ -109,7 +141,19 @@ impl Directory {
         }
         match self.leading() {
             Some(first) => {
-                ReportResponse { revision: self.catalogue_with(&first).revision, ..Default::default() }
+                let Sizes { free_bytes, shard_bytes } = self.sizes();
+                ReportResponse {
+                    revision: self.catalogue_with(&first).revision,
+                    nodes: free_bytes
+                        .into_iter()
+                        .map(|(name, free_bytes)| NodeSpace { name, free_bytes })
+                        .collect(),
+                    shards: shard_bytes
+                        .into_iter()
+                        .map(|(shard, bytes)| ShardSize { shard, bytes })
+                        .collect(),
+                    ..Default::default()
+                }
             }
             None => elsewhere(),
         }

@@ -3,7 +3,9 @@
 //! The decisions are pure functions of the layout and a [`View`] of the nodes. By priority, the planner
 //! replaces replicas of lost and leaving nodes, adds missing ones, keeps any zone from holding a majority,
 //! evens out replica counts (`replicas`), and then leader counts (`leaders`). It never moves shard 0.
+//! `blocked` explains the moves that it cannot make.
 
+mod blocked;
 mod leaders;
 mod replicas;
 mod task;
@@ -16,6 +18,7 @@ use quorate_machine::command::{Layout, ShardEntry};
 
 use crate::shards::ShardId;
 
+pub use blocked::{Blocked, Cause};
 pub use task::keep_planning;
 
 /// A replica or leadership of a data shard weighs this much, and one of shard 0 weighs 1. Counts then differ
@@ -58,6 +61,15 @@ pub struct ShardView {
     pub bytes: u64,
 }
 
+/// The figures of a [`View`] that only the leader of shard 0 has for all nodes.
+#[derive(Clone, Debug, Default)]
+pub struct Sizes {
+    /// [`NodeView::free_bytes`] of the nodes that are up.
+    pub free_bytes: BTreeMap<String, u64>,
+    /// [`ShardView::bytes`] of the shards that have a leader.
+    pub shard_bytes: BTreeMap<ShardId, u64>,
+}
+
 /// A replica or a leadership changes nodes. A shard that grows has no `from`, and one that shrinks no `to`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
@@ -75,6 +87,15 @@ impl View {
     /// The node that leads a shard.
     pub fn leader(&self, id: ShardId) -> Option<&str> {
         self.shards.get(&id).map(|shard| shard.leader.as_str())
+    }
+
+    /// What another node needs to plan alike.
+    pub fn sizes(&self) -> Sizes {
+        let up = self.nodes.iter().filter(|(_, node)| node.is_up);
+        Sizes {
+            free_bytes: up.map(|(name, node)| (name.clone(), node.free_bytes)).collect(),
+            shard_bytes: self.shards.iter().map(|(id, shard)| (*id, shard.bytes)).collect(),
+        }
     }
 
     /// The moves that would follow those under way if nothing failed and balancing were on.

@@ -59,8 +59,12 @@ impl View {
 
     /// Whether a node has disk space for a replica of a shard, and half as much again.
     pub fn has_space(&self, name: &str, id: ShardId) -> bool {
+        self.node(name).free_bytes > self.needed_bytes(id)
+    }
+
+    pub(super) fn needed_bytes(&self, id: ShardId) -> u64 {
         let bytes = self.shards.get(&id).filter(|_| id != 0).map_or(0, |shard| shard.bytes);
-        self.node(name).free_bytes > bytes + bytes / 2
+        bytes + bytes / 2
     }
 }
 

@@ -70,6 +70,7 @@ impl Planner {
     async fn round(&mut self) -> Result<(), CatalogueError> {
         let (directory, first) = (self.directory.clone(), self.first.clone());
         if read::catalogue_progress(&first.state().read())?.is_recovering {
+            directory.collect_catalogues().await;
             return if self.is_warm() { directory.finish_recovery(&first).await } else { Ok(()) };
         }
         // Most rounds change nothing, and need no barrier.

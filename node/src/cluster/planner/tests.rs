@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 use quorate_machine::command::{Layout, NodeEntry, ShardEntry};
 
-use super::{Move, NodeView, ShardView, View};
+use super::{Cause, Move, NodeView, ShardView, View};
 
 const WELL: NodeView = NodeView { is_up: true, is_lost: false, can_lead: true, free_bytes: 1 << 30 };
 
@@ -196,4 +196,28 @@ fn under_replicated_shard_gains_replicas_before_any_is_moved_for_balance() {
             *size += usize::from(step.from.is_empty());
         }
     }
+}
+
+#[test]
+fn a_replica_that_cannot_move_has_a_cause() {
+    let causes = |cluster: &Cluster| {
+        Vec::from_iter(cluster.view.blocked(&cluster.layout).into_values().map(|it| it.cause))
+    };
+    let mut cluster = Cluster::new(3, 0, 3, 1);
+    cluster.add_nodes(1, 0);
+    cluster.layout.is_paused = true;
+    cluster.layout.nodes[2].is_leaving = true;
+    assert_eq!(causes(&cluster), []);
+    cluster.set("n03", NodeView { free_bytes: 1, ..WELL });
+    assert_eq!(causes(&cluster), [Cause::NoSpace]);
+    cluster.set("n03", NodeView::default());
+    assert_eq!(causes(&cluster), [Cause::Unreachable]);
+
+    cluster.set("n03", WELL);
+    cluster.view.start_moves(&mut cluster.layout);
+    assert_eq!(causes(&cluster), []);
+    cluster.set("n03", NodeView::default());
+    assert_eq!(causes(&cluster), [Cause::Unreachable], "the target has failed");
+    cluster.view.shards.clear();
+    assert_eq!(causes(&cluster), [Cause::NoLeader]);
 }

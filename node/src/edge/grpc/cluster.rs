@@ -201,9 +201,11 @@ impl Cluster for Api {
         request: Request<v1::LocateRequest>,
     ) -> Result<Response<v1::LocateResponse>, Status> {
         self.admit_to_node(&credentials(&request)).await?;
-        let (shard, leader) = self.0.locate(&request.into_inner().namespace).await;
+        let v1::LocateRequest { namespace } = request.into_inner();
+        let ((shard, leader), leaderless) =
+            futures::join!(self.0.locate(&namespace), self.0.leaderless(&namespace));
         let shards = vec![v1::Location { shard, leader_addr: leader.unwrap_or_default() }];
-        Ok(Response::new(v1::LocateResponse { shards }))
+        Ok(Response::new(v1::LocateResponse { shards, leaderless }))
     }
 
     async fn shards(

@@ -7,7 +7,7 @@ use quorate_terms::histogram::Histogram;
 use super::meters::US;
 use super::samples::{Samples, Value};
 use super::table::{self as m, Metric};
-use crate::cluster::planner::View;
+use crate::cluster::planner::{Cause, View};
 use crate::service::Service;
 use crate::shards::Shard;
 
@@ -75,6 +75,11 @@ impl Service {
         let Some(view) = View::of_leader(directory, &catalogue.layout) else { return };
         let (nodes, shards) = (&catalogue.layout.nodes, &catalogue.layout.shards);
         let up = view.nodes.values().filter(|node| node.is_up).count();
+        let blocked = view.blocked(&catalogue.layout);
+        for cause in Cause::ALL {
+            let count = blocked.values().filter(|it| it.cause == cause).count();
+            samples.add(&m::SHARDS_BLOCKED, &[cause.name()], count as u64);
+        }
         let counts = [
             (&m::NODES, "up", up),
             (&m::NODES, "down", nodes.len() - up),
@@ -87,6 +92,7 @@ impl Service {
                 "leaderless",
                 shards.iter().filter(|it| it.has_served() && view.leader(it.id).is_none()).count(),
             ),
+            (&m::SHARDS, "blocked", blocked.len()),
             (&m::SHARDS, "lagging", directory.lagging_shards().len()),
         ];
         counts.into_iter().for_each(|(metric, state, count)| samples.add(metric, &[state], count as u64));

@@ -21,7 +21,7 @@ use crate::service::describe::Describe as _;
 use crate::service::error::CommandError;
 use crate::service::served::Served;
 use crate::service::{Context, Service};
-use crate::shards::Shard;
+use crate::shards::{Shard, ShardId};
 
 /// A time that passed so long ago was missed.
 const MISSED_AFTER_MS: u64 = 60_000;
@@ -68,6 +68,21 @@ pub(in crate::service) async fn keep(service: Service, served: Arc<Served>) {
             _ = leadership.changed() => set_late(0),
             () = served.schedules.changed.notified() => {}
             () = passed(shard, next_ms) => {}
+        }
+    }
+}
+
+impl Service {
+    /// Publishes what is due in a shard that this node leads, and returns when the next schedule is due. It
+    /// lets a test cluster stop at each occurrence while it skips time. Those that cannot publish are ignored.
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    pub async fn run_schedules(&self, shard: ShardId) -> Result<Option<u64>, ReadError> {
+        let Some(served) = self.served(shard) else { return Ok(None) };
+        match all(self, &served).await? {
+            Round { due: 0, next_ms, .. } => Ok(next_ms),
+            _ => Ok(all(self, &served).await?.next_ms),
         }
     }
 }

@@ -27,7 +27,7 @@ async fn published(client: &Client, queue: &str) -> u64 {
 }
 
 #[tokio::test]
-async fn nightly_schedule_fires_daily_and_catches_up_once_after_missed_runs() {
+async fn nightly_schedule_fires_daily_also_when_the_clock_advances_by_days() {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
     for queue in ["all", "fresh"] {
@@ -48,11 +48,32 @@ async fn nightly_schedule_fires_daily_and_catches_up_once_after_missed_runs() {
         assert_eq!(published(&client, "all").await, u64::from(nights));
         assert_eq!(published(&client, "fresh").await, u64::from(nights));
     }
-    cluster.advance(5 * DAY + Duration::from_secs(120)).await;
-    past(&client, "all", next + 4 * DAY).await;
-    past(&client, "fresh", next + 4 * DAY).await;
-    assert_eq!(published(&client, "all").await, 4, "once for all that was missed");
-    assert_eq!(published(&client, "fresh").await, 3, "left out");
+    cluster.advance(5 * DAY + Duration::from_secs(7200)).await;
+    assert_eq!(published(&client, "all").await, 8);
+    assert_eq!(published(&client, "fresh").await, 8);
+}
+
+#[tokio::test]
+async fn schedule_that_could_not_publish_catches_up_once_unless_it_skips_missed_runs() {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    let yearly = Cron::new("0 0 1 1 *");
+    let mut next = SystemTime::UNIX_EPOCH;
+    for (name, cron) in [("all", yearly.clone()), ("fresh", yearly.skip_missed())] {
+        next = client
+            .schedules()
+            .put(name, &cron, &client.queue::<String>(name), "x")
+            .await
+            .unwrap()
+            .next
+            .unwrap();
+    }
+    cluster.advance(next.duration_since(cluster.now()).unwrap() + 400 * DAY).await;
+    for (name, runs) in [("all", 1), ("fresh", 0)] {
+        client.queues().create(name, QueueSettings::default()).await.unwrap();
+        past(&client, name, cluster.now()).await;
+        assert_eq!(published(&client, name).await, runs);
+    }
 }
 
 #[tokio::test]

@@ -12,18 +12,27 @@ export interface Step {
   hasStatus: boolean;
   /** The text is its id, key or a header's value, not only a part of its body. */
   isExact: boolean;
+  /** It is exact, or its body has the text as a whole word: `o-1`, but not `o-13`. */
+  isWhole: boolean;
+}
+
+function hasWord(body: string, text: string): boolean {
+  const escaped = text.replace(/[\\^$.*+?()[\]{}|/]/g, '\\$&');
+  return new RegExp(`(?<![\\p{L}\\p{N}_-])${escaped}(?![\\p{L}\\p{N}_-])`, 'u').test(body);
 }
 
 export const idOf = ({ source, position }: Step): string => JSON.stringify([source, position]);
 
-/** Everything that a search found, in the order of publication. */
+/** Everything that a search found: whole matches first, in the order of publication. */
 export function timeline(text: string, found: Matches[]): Step[] {
   const steps = found.flatMap(({ queue, subscription: sub, partition, status, messages }) => {
     const step = (progress: Progress & Pick<Status, 'position' | 'published_at'>, content?: Content): Step => {
       const names = content ? [content.id, content.key, ...Object.values(content.headers).flat()] : [text];
       const { position, published_at } = progress;
       const [hasStatus, isExact] = [progress === status, names.includes(text)];
-      return { source: { queue, sub, partition }, position, published_at, progress, content, hasStatus, isExact };
+      const isWhole = isExact || hasWord(content?.body ?? '', text);
+      const source = { queue, sub, partition };
+      return { source, position, published_at, progress, content, hasStatus, isExact, isWhole };
     };
     const others = messages.filter((it) => it.position !== status?.position).map((it) => step(it, it));
     return status
@@ -36,7 +45,9 @@ export function timeline(text: string, found: Matches[]): Step[] {
         ]
       : others;
   });
-  return steps.sort((a, b) => a.published_at.localeCompare(b.published_at) || a.position - b.position);
+  return steps.sort(
+    (a, b) => +b.isWhole - +a.isWhole || a.published_at.localeCompare(b.published_at) || a.position - b.position,
+  );
 }
 
 const URGENCY = ['parked', 'retrying', 'with_key', 'leased', 'ready', 'delayed', 'done'];
@@ -45,7 +56,8 @@ const URGENCY = ['parked', 'retrying', 'with_key', 'leased', 'ready', 'delayed',
 export function highlights(steps: Step[]): Step[] {
   const urgency = ({ progress }: Step) => URGENCY.indexOf(progress.with_key ? 'with_key' : progress.state);
   const isDone = (it: Step) => it.progress.state === 'done';
-  const sorted = steps
+  // Another order must not lead, with its buttons, because its name merely contains the text.
+  const sorted = (steps.some((it) => it.isWhole) ? steps.filter((it) => it.isWhole) : steps)
     .filter((it) => !isDone(it) || it.hasStatus)
     .sort((a, b) => +isDone(a) - +isDone(b) || +b.isExact - +a.isExact || urgency(a) - urgency(b));
   const place = ({ source }: Step) => JSON.stringify(source);

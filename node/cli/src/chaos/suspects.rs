@@ -1,0 +1,43 @@
+//! Chooses the few messages that the short timeline of a failed run follows.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::timeline::{Content, Kind, Place, Reason, Timeline};
+
+const REPEATED_MAX: usize = 4;
+/// Messages that a fault was aimed at, but that were not repeated.
+const OTHERS_MAX: usize = 2;
+
+/// The repeated messages come first, and among them those that the check's `output` singles out.
+pub(super) fn choose<'a>(
+    timeline: &Timeline,
+    affected: &BTreeMap<&'a Place, Reason>,
+    output: &str,
+) -> Vec<&'a Place> {
+    let said: BTreeSet<&str> = words(output).collect();
+    let mentioned = |place: &Place| -> BTreeSet<&str> {
+        let Some(Content { id, key, body, .. }) = timeline.contents.get(place) else {
+            return BTreeSet::new();
+        };
+        [id, key, body].into_iter().flat_map(|text| words(text)).filter(|word| said.contains(word)).collect()
+    };
+    // A word that few messages have, such as an order number, says more than a field name.
+    let mut counts = BTreeMap::<&str, usize>::new();
+    for word in affected.keys().flat_map(|place| mentioned(place)) {
+        *counts.entry(word).or_default() += 1;
+    }
+    let rarity = |place| mentioned(place).iter().map(|word| counts[word]).min().unwrap_or(usize::MAX);
+    let mut all = Vec::from_iter(affected.keys().copied());
+    all.sort_by_cached_key(|place| (rarity(place), affected[place]));
+
+    let again = timeline.events.iter().filter(|event| event.kind == Kind::Redelivered);
+    let redelivered: BTreeSet<&Place> = again.flat_map(|event| &event.messages).collect();
+    let (repeated, others): (Vec<_>, Vec<_>) =
+        all.into_iter().partition(|place| affected[place] != Reason::Hit || redelivered.contains(place));
+    let others_max = OTHERS_MAX.max(REPEATED_MAX.saturating_sub(repeated.len()));
+    repeated.into_iter().take(REPEATED_MAX).chain(others.into_iter().take(others_max)).collect()
+}
+
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|it: char| !it.is_alphanumeric() && !"-_".contains(it)).filter(|word| !word.is_empty())
+}

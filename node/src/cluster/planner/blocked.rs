@@ -1,0 +1,146 @@
+//! Explains why a replica that has to move does not.
+
+use std::collections::BTreeMap;
+
+use quorate_machine::command::{Layout, NodeEntry, ShardEntry};
+
+use super::{Move, View};
+use crate::config::REPLICAS_PER_NODE_MAX;
+use crate::shards::ShardId;
+
+/// A reason names at most this many nodes.
+const NAMED_MAX: usize = 3;
+
+/// What holds up a shard's move.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Blocked {
+    /// The kind of the first obstacle.
+    pub cause: Cause,
+    /// For people.
+    pub reason: String,
+}
+
+/// The kinds of [`Blocked`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Cause {
+    /// The shard cannot change its members.
+    NoLeader,
+    /// The target lacks disk space.
+    NoSpace,
+    /// The target has as many replicas as a node may.
+    ReplicaLimit,
+    /// A node does not answer.
+    Unreachable,
+}
+
+impl Cause {
+    /// Every cause.
+    pub const ALL: [Self; 4] = [Self::NoLeader, Self::NoSpace, Self::ReplicaLimit, Self::Unreachable];
+
+    /// Its label in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::NoLeader => "no_leader",
+            Self::NoSpace => "no_space",
+            Self::ReplicaLimit => "replica_limit",
+            Self::Unreachable => "unreachable",
+        }
+    }
+}
+
+impl Blocked {
+    fn after(self, subject: &str) -> Self {
+        Self { reason: format!("{subject}: {}", self.reason), ..self }
+    }
+}
+
+impl View {
+    /// The shards whose removal, repair, move or balancing cannot go on.
+    pub fn blocked(&self, layout: &Layout) -> BTreeMap<ShardId, Blocked> {
+        let active = layout.shards.iter().filter(|entry| entry.is_active);
+        let mut all: BTreeMap<_, _> =
+            active.filter_map(|entry| Some((entry.id, self.obstacle(layout, entry)?))).collect();
+        let is_busy = layout.shards.iter().any(|entry| entry.is_moving() && !all.contains_key(&entry.id));
+        if !is_busy && self.start_moves(&mut layout.clone()).is_empty() {
+            for step in self.ideal().start_moves(&mut layout.clone()) {
+                if let Some(blocked) = self.obstacle_to(layout, &step) {
+                    all.entry(step.shard).or_insert(blocked);
+                }
+            }
+        }
+        all
+    }
+
+    /// What holds up a move under way, or the replacement of a node that is leaving or down.
+    fn obstacle(&self, layout: &Layout, entry: &ShardEntry) -> Option<Blocked> {
+        let is_leaving = |name: &&String| layout.node(name).is_some_and(|node| node.is_leaving);
+        let leaving = entry.nodes.iter().find(is_leaving);
+        if self.leader(entry.id).is_none() {
+            let reason = "it has no leader, so its replicas cannot move".to_owned();
+            return (leaving.is_some() || entry.is_moving())
+                .then_some(Blocked { cause: Cause::NoLeader, reason });
+        }
+        if entry.is_moving() {
+            // The target's free space falls as the replica arrives, so only its reserve counts.
+            let is_stuck = |name: &&String| !self.node(name).is_up || self.node(name).free_bytes == 0;
+            let target = Some(&entry.to).filter(|name| !name.is_empty()).filter(is_stuck)?;
+            return Some(self.unfit(layout, target, entry.id)?.after("its move cannot finish"));
+        }
+        let from = leaving.or_else(|| entry.nodes.iter().find(|name| !self.node(name).is_up))?;
+        let others = layout.nodes.iter().filter(|node| !node.is_leaving && !entry.wants(&node.name));
+        let unfit = |node: &NodeEntry| self.unfit(layout, &node.name, entry.id);
+        let mut problems: Vec<Blocked> = others.map(unfit).collect::<Option<_>>()?;
+        problems.sort_by_key(|problem| problem.cause);
+        // Nodes that are merely down have alerts of their own.
+        let cause =
+            Some(problems.first()?.cause).filter(|it| leaving.is_some() || *it != Cause::Unreachable)?;
+        let named: Vec<String> = problems.into_iter().take(NAMED_MAX).map(|it| it.reason).collect();
+        Some(Blocked {
+            cause,
+            reason: format!("no node can take the replica of {from}: {}", named.join("; ")),
+        })
+    }
+
+    /// What keeps the planner from a move that it would make among healthy nodes.
+    fn obstacle_to(&self, layout: &Layout, step: &Move) -> Option<Blocked> {
+        let down = || layout.shard(step.shard)?.nodes.iter().find(|name| !self.node(name).is_up);
+        let to = Some(&step.to).filter(|name| !name.is_empty())?;
+        let problem =
+            self.unfit(layout, to, step.shard).or_else(|| self.unfit(layout, down()?, step.shard))?;
+        Some(problem.after(&format!("{to} should get a replica")))
+    }
+
+    /// Why a node cannot take a replica of a shard.
+    fn unfit(&self, layout: &Layout, name: &str, id: ShardId) -> Option<Blocked> {
+        let (cause, problem) = if !self.node(name).is_up {
+            (Cause::Unreachable, "is unreachable".to_owned())
+        } else if !self.has_space(name, id) {
+            let free = self.node(name).free_bytes >> 20;
+            let needed = (self.needed_bytes(id) >> 20) + 1;
+            (
+                Cause::NoSpace,
+                format!("has {free} MiB of disk space above its reserve, and needs {needed} MiB"),
+            )
+        } else if replicas_of(layout, name) >= REPLICAS_PER_NODE_MAX {
+            (Cause::ReplicaLimit, format!("has the limit of {REPLICAS_PER_NODE_MAX} replicas"))
+        } else {
+            return None;
+        };
+        Some(Blocked { cause, reason: format!("{name} {problem}") })
+    }
+
+    /// The same cluster with every node up, and with unlimited disk space.
+    fn ideal(&self) -> Self {
+        let mut ideal = self.clone();
+        for node in ideal.nodes.values_mut() {
+            node.is_up = true;
+            node.free_bytes = u64::MAX;
+        }
+        ideal
+    }
+}
+
+fn replicas_of(layout: &Layout, name: &str) -> usize {
+    let of_first = layout.node(name).is_some_and(|node| !node.is_data_node);
+    usize::from(of_first) + layout.shards.iter().filter(|entry| entry.wants(name)).count()
+}

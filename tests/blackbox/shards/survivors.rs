@@ -1,0 +1,114 @@
+//! Recoveries and restores keep every copy that has survived.
+
+use super::disasters::wipe;
+use super::{add, pin, place, run, shards, start};
+use crate::harness::{Cluster, s, until};
+
+/// Runs the plan's command, and returns the plan.
+fn recover(cluster: &Cluster, flags: &str) -> String {
+    let plan = run(cluster, &format!("cluster recover plan{flags}")).ok().stdout;
+    let name = plan.split("recover apply ").nth(1).and_then(|rest| rest.get(..2)).expect(&plan);
+    run(cluster, &format!("cluster recover apply {name}{flags}")).ok();
+    plan
+}
+
+fn until_voters(cluster: &Cluster, count: usize) {
+    let has = |first: &serde_json::Value| {
+        first["leader"].is_string()
+            && first["nodes"].as_array().is_some_and(|nodes| nodes.len() == count)
+            && first["tolerance"] == (count - 1) / 2
+    };
+    until("the members of shard 0", s(90), || has(&shards(cluster)[0]).then_some(()));
+}
+
+fn first_body(cluster: &Cluster, namespace: &str) -> String {
+    run(cluster, &format!("read q --body --namespace {namespace} --timeout 60s")).ok().stdout
+}
+
+#[test]
+fn survivors_of_shard_0_rejoin_with_their_data_shards() {
+    let mut cluster = Cluster::start(3, &[]);
+    (0..3).for_each(|_| drop(add(&mut cluster, &[])));
+    pin(&cluster, place(&cluster, "shop"), [0, 1, 4]);
+    let bank = place(&cluster, "bank");
+    super::move_to(&cluster, bank, [0, 1, 5]);
+    for name in ["shop", "bank"] {
+        run(&cluster, &format!("publish q {name} --namespace {name}")).ok();
+    }
+    cluster.converge();
+    // n3 and n4 hold no data shard. n6 is down during the recovery.
+    [0, 1].into_iter().for_each(|index| wipe(&mut cluster, index));
+    cluster.kill(5);
+    let plan = recover(&cluster, "");
+    for words in
+        ["rejoin by themselves", "Shard 1 has no quorum, and survives on n5", "Shard 2 has no reachable"]
+    {
+        assert!(plan.contains(words), "{plan}");
+    }
+    until_voters(&cluster, 3);
+    cluster.node(5).start();
+    until_voters(&cluster, 4);
+    assert!(cluster.nodes()[5].data_dir.join("aside-1/log").exists(), "its former shard 0 is kept");
+
+    // The only endpoint has no replica of these shards.
+    let only = format!(" --endpoint http://{}", cluster.nodes()[2].client_addr);
+    for (shard, name) in [(1, "shop"), (2, "bank")] {
+        recover(&cluster, &format!(" --shard {shard}{only}"));
+        assert_eq!(first_body(&cluster, name), format!("{name}\n"));
+    }
+}
+
+#[test]
+fn replica_that_a_recovery_left_out_is_set_aside_with_its_later_messages() {
+    let mut cluster = start(3, &[]);
+    pin(&cluster, place(&cluster, "shop"), [3, 4, 5]);
+    cluster.converge();
+    cluster.kill(3);
+    run(&cluster, "publish q late --namespace shop").ok();
+    [4, 5].into_iter().for_each(|index| cluster.kill(index));
+    run(&cluster, "cluster recover plan --shard 1").fails(4, &["no replica of shard 1 is reachable", "n5"]);
+    cluster.restart(3);
+    recover(&cluster, " --shard 1");
+    assert_eq!(first_body(&cluster, "shop"), "");
+
+    cluster.restart(4);
+    let aside = cluster.nodes()[4].data_dir.join("shards/1.aside-1");
+    until("the replica is set aside", s(60), || aside.exists().then_some(()));
+    let inspect = format!("inspect {} --shard 1 --namespace shop --queue q", aside.display());
+    assert!(run(&cluster, &inspect).ok().stdout.contains("late"));
+}
+
+#[test]
+fn new_pod_keeps_the_data_that_a_recovery_left_out() {
+    let mut cluster = Cluster::start(3, &[]);
+    cluster.converge();
+    [1, 2].into_iter().for_each(|index| cluster.kill(index));
+    recover(&cluster, "");
+    run(&cluster, "queue create q").ok();
+    cluster.node(1).start();
+    cluster.node(1).wait_end(s(30)).fails(8, &["may hold the last copy"]);
+
+    cluster.node(1).set_env(vec![("QUORATE_POD_UID".into(), "new".into())]);
+    cluster.node(1).start();
+    cluster.node(1).wait_end(s(30)).fails(1, &["restart the node"]);
+    cluster.restart(1);
+    until_voters(&cluster, 2);
+    assert!(cluster.nodes()[1].data_dir.join("aside-1/log").exists());
+}
+
+#[test]
+fn repeated_restore_keeps_the_replicas_that_the_directory_had() {
+    let mut cluster = Cluster::start(1, &[]);
+    place(&cluster, "shop");
+    let file = cluster.path("all.backup");
+    run(&cluster, &format!("cluster backup {file}")).ok();
+    cluster.kill(0);
+    let new = cluster.dir().join("new");
+    std::fs::create_dir(&new).expect("a directory");
+    std::fs::rename(cluster.nodes()[0].data_dir.join("shards"), new.join("shards")).expect("they are moved");
+    let bytes = std::fs::read(&file).expect("the backup");
+    let cut = cluster.file("cut.backup", &bytes[..bytes.len() - 8]);
+    run(&cluster, &format!("cluster restore {cut} --data-dir {}", new.display())).fails(1, &["truncated"]);
+    run(&cluster, &format!("cluster restore {file} --data-dir {}", new.display())).ok();
+    assert!(new.join("shards/1.aside-1/log").exists() && !new.join("shards/1.aside-2").exists());
+}
