@@ -191,6 +191,16 @@ mod tests {
         };
         let parked = v1::TakeParked { queue: name(), subscription: name(), position: 1 << 40 };
         let put = v1::Put { key: "k".repeat(200), value: vec![0; 1000].into(), delete: false, ttl_ms: 9 };
+        let join = v1::Join {
+            kind: 1,
+            key: "k".repeat(200),
+            index: 1,
+            of: 2,
+            timeout_ms: 9,
+            queue: name(),
+            message: vec![0; 1000].into(),
+            event: String::new(),
+        };
         v1::TransactRequest {
             tolerance: 2,
             namespace: "default".into(),
@@ -204,6 +214,8 @@ mod tests {
             put: vec![put; 256],
             cancel: vec![cancel; 256],
             take_parked: vec![parked; 256],
+            joins: vec![join; 256],
+            arrival: 2,
         }
     }
 

@@ -164,6 +164,7 @@ fn of_messages() -> Vec<Pinned> {
                 "peek stuck",
             ],
         ),
+        ("signal", "outcome:text".into(), &["signal paid 1"]),
         ("request", "answer?:text answer_base64?:text".into(), &["request asked", "request asked bytes"]),
         (
             "copy",

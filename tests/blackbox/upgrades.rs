@@ -242,7 +242,8 @@ fn cluster_of_format_version_5_gains_shards_while_its_clients_keep_working() {
 fn relays_fan_ins_and_events_of_format_version_6_finish_after_an_upgrade_under_load() {
     use quorate_client::{Reason, StepOutcome};
 
-    use crate::harness::{Curl, runtime};
+    use crate::harness::curl::Curl;
+    use crate::harness::runtime;
     use crate::shards::{joins, run};
 
     let old = released("63de46c");

@@ -9,7 +9,9 @@ use quorate_client::{
     Client, Error, Finish, Grant, Job, Message, MessageState, MessageStatus, NewUser, Outcome, Permission,
     QueueSettings, Start, SubscriptionOptions, SubscriptionSettings,
 };
+use serde_json::json;
 
+use crate::harness::curl::Curl;
 use crate::harness::{Cluster, runtime, s, until};
 
 /// `jobs` parks a message at its first failure and keeps statuses, and `next` holds one message.
@@ -223,5 +225,33 @@ fn wait_for_event_delivers_exactly_one_message_whether_signalled_or_timed_out() 
             client.queues().read("jobs", Start::Earliest, 0, false).next().await.is_none(),
             "nothing is left"
         );
+    });
+}
+
+#[test]
+fn command_line_and_http_signal_events_and_explain_an_incomplete_fan_in() {
+    with_queues(async |cluster, client| {
+        let jobs = client.queue::<u32>("jobs");
+        let steps = client.transaction().wait_for_event("paid/7", s(3600), &jobs, 7);
+        steps
+            .fan_in("order-7", (0, 3), &jobs, 0)
+            .fan_in("order-7", (2, 3), &jobs, 0)
+            .commit()
+            .await
+            .expect("a commit");
+        let http = Curl::new(&cluster.nodes()[0].http_addr);
+        http.call("POST /v1/events/paid/7", "not JSON").fails(400, "INVALID");
+        assert_eq!(http.ok("POST /v1/events/paid/7", r#"{"cents": 5}"#)["outcome"], "delivered");
+        assert_eq!(cluster.quorate(&["signal", "paid/7", "1"]).ok().stdout, "duplicate\n");
+        assert_eq!(cluster.json(&["signal", "paid/8"])["outcome"], "kept");
+        let mut consumer = jobs.consumer().attach().await.expect("a consumer");
+        let woken = consumer.next().await.expect("no end").expect("a delivery");
+        assert_eq!(woken.event().expect("JSON"), Some(json!({ "cents": 5 })));
+
+        let text = cluster.quorate(&["explain", "jobs"]).ok().stdout;
+        assert!(text.contains("fan-in order-7: 2 of 3 done; missing: 1"), "{text}");
+        let expected = json!({ "kind": "fan_in", "name": "order-7", "count": 2, "of": 3, "missing": [1] });
+        assert!(cluster.quorate(&["explain", "jobs", "-o", "json"]).ok().lines().contains(&expected));
+        assert_eq!(http.get("/v1/queues/jobs/subscriptions/default/explain")["obstacles"][0], expected);
     });
 }

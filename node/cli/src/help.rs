@@ -17,7 +17,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
         "Messages",
         &[
             "publish", "route", "schedule", "receive", "request", "peek", "read", "copy", "trace", "parked",
-            "message", "delayed", "transact", "kv",
+            "message", "delayed", "transact", "signal", "kv",
         ],
     ),
     (

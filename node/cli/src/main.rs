@@ -63,6 +63,7 @@ mod secret;
 #[cfg(feature = "node")]
 mod server;
 mod shard;
+mod signal;
 mod stat;
 mod stop;
 #[cfg(feature = "node")]
@@ -160,6 +161,8 @@ Examples:
     Receive(receive::Args),
     /// Send a request and wait for its reply, up to --timeout.
     Request(request::Args),
+    /// Signal an event that a transaction waits for.
+    Signal(signal::Args),
     /// Show messages and their delivery state without consuming them.
     Peek(peek::Args),
     /// Read a queue's stored messages like a log, without consuming them.
@@ -445,6 +448,7 @@ async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Schedule(subcommand) => Box::pin(schedule::run(subcommand)).await,
         Cmd::Receive(args) => Box::pin(receive::run(args)).await,
         Cmd::Request(args) => request::run(args).await,
+        Cmd::Signal(args) => signal::run(args).await,
         Cmd::Peek(args) => peek::run(args).await,
         Cmd::Copy(args) => Box::pin(copy::run(args)).await,
         Cmd::Trace(args) => trace::run(args).await,

@@ -55,6 +55,7 @@ const ROUTES: &[(&str, &str, Needs)] = &[
     ("POST /v1/queues/{queue}/events", EVENT, Grant("publish")),
     ("POST /v1/publish/{subject}", "x", Grant("publish")),
     ("POST /v1/transact", r#"{"put":[{"key":"k","value":""}]}"#, Grant("publish")),
+    ("POST /v1/events/{name}", "1", Grant("publish")),
     ("PUT /v1/kv/{key}", "x", Grant("publish")),
     ("DELETE /v1/kv/{key}", "", Grant("publish")),
     ("DELETE /v1/kv", "", ReadAndWrite),

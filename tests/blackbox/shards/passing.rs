@@ -3,7 +3,8 @@
 use serde_json::json;
 
 use super::{pin, run, shards, start};
-use crate::harness::{Cluster, Curl, s, until};
+use crate::harness::curl::Curl;
+use crate::harness::{Cluster, s, until};
 
 /// Partition 3 lacks the queue `mail`, whose partition 1 is full.
 fn with_a_full_partition() -> (Cluster, Curl) {

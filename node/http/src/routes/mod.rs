@@ -3,6 +3,7 @@
 mod cloudevents;
 mod cluster;
 mod consumers;
+mod events;
 mod exchanges;
 mod explain;
 mod find;
@@ -38,6 +39,7 @@ pub const ALL: &[&[Route]] = &[
     cluster::ROUTES,
     shards::ROUTES,
     consumers::ROUTES,
+    events::ROUTES,
     exchanges::ROUTES,
     explain::ROUTES,
     find::ROUTES,

@@ -97,7 +97,11 @@ impl Cured {
     }
 
     fn look(&self, (namespace, queue, sub): Of<'_>) -> Result<(Vec<Obstacle>, Stat), String> {
-        read::explain(&self.store, namespace, queue, sub).map_err(|error| error.to_string())
+        let (mut obstacles, stat) =
+            read::explain(&self.store, namespace, queue, sub).map_err(|e| e.to_string())?;
+        // A fan-in holds up no stored message.
+        obstacles.retain(|one| !matches!(one, Obstacle::FanIn { .. }));
+        Ok((obstacles, stat))
     }
 
     /// Empties every subscription there is.
@@ -195,6 +199,9 @@ impl Cured {
             )
             | None => Ok(()),
             Some(Obstacle::Empty) => Err(format!("{of:?} is empty, and something is left")),
+            Some(other @ (Obstacle::FanIn { .. } | Obstacle::StepRejected { .. })) => {
+                Err(format!("{of:?}: {other:?} holds up no message"))
+            }
         }
     }
 

@@ -7,6 +7,7 @@
 mod cases;
 mod explained;
 mod forward;
+mod joins;
 mod namespaces;
 mod ops;
 mod options;
@@ -320,6 +321,7 @@ fn run(entries: Vec<Entry>, mut machine: Option<Machine>, tally: &mut Tally) -> 
             let is_known = |op: &Op| {
                 (version >= EXCHANGES || op.check_before_exchanges().is_ok())
                     && (version >= OUTBOXES || op.check_before_outboxes().is_ok())
+                    && (version >= quorate_machine::versions::JOINS || op.check_before_joins().is_ok())
             };
             let op = Some(op.resolve(&naive)).filter(is_known).unwrap_or(Op::Tick(Tick {}));
             verbs.push(op.clone());

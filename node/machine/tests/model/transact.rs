@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_machine::command::{
-    Cancel, Condition, LeaseRange, Op, PublishTo, Put, Require, RequireLengthBelow, RequireTail,
+    Cancel, Condition, Join, LeaseRange, Op, PublishTo, Put, Require, RequireLengthBelow, RequireTail,
     RequireVersion, SettleLease, TakeParked, Transact,
 };
 use quorate_machine::reply::{Found, Outcome, Part, Refusal, Reply, Transacted};
@@ -29,6 +29,7 @@ pub struct Transacting {
     cancel: Vec<(u8, u64, bool)>,
     /// A share of what is parked, or so much behind it.
     take_parked: Vec<(u8, u64)>,
+    joins: Vec<Join>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -104,8 +105,9 @@ pub fn transacting() -> impl Strategy<Value = Transacting> {
     let cancel = prop_oneof![5 => Just(Vec::new()), 1 => cancel];
     let take_parked = prop::collection::vec((any::<u8>(), off), 1..3);
     let take_parked = prop_oneof![5 => Just(Vec::new()), 1 => take_parked];
-    (0u8..3, twist, 0u64..3, require, settle, publish, put, cancel, take_parked).prop_map(
-        |(producer, twist, acks, require, settle, publish, put, cancel, take_parked)| Transacting {
+    let joins = prop_oneof![3 => Just(Vec::new()), 1 => crate::joins::joins()];
+    (0u8..3, twist, 0u64..3, require, settle, publish, put, cancel, take_parked, joins).prop_map(
+        |(producer, twist, acks, require, settle, publish, put, cancel, take_parked, joins)| Transacting {
             producer,
             twist,
             acks,
@@ -115,6 +117,7 @@ pub fn transacting() -> impl Strategy<Value = Transacting> {
             put,
             cancel,
             take_parked,
+            joins,
         },
     )
 }
@@ -249,6 +252,7 @@ impl Transacting {
         });
         Op::Transact(Transact {
             tolerance: 0,
+            joins: self.joins.clone(),
             reports: Vec::new(),
             routes: Vec::new(),
             exchange_routes: Vec::new(),

@@ -31,7 +31,7 @@ fn by_default_a_batch_is_deleted_once_fully_consumed() {
     world.settle_one(one, To::Ack, 1);
     assert_eq!(stored(&world), [1, 2]);
     world.settle_one(one, To::Ack, 2);
-    assert_eq!(stored(&world), []);
+    assert!(stored(&world).is_empty());
 }
 
 #[test]
