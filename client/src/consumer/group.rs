@@ -22,7 +22,7 @@ use super::stream::{Opener, Stream};
 use super::supervisor;
 use crate::calls::Caller;
 use crate::error::Error;
-use crate::partitioned::{Load, Turns};
+use crate::partitioned::{Closing, Load, Turns, close_all};
 use crate::router::Failed;
 
 /// How long an attach waits for the partitions after the first. Those that take longer join later.
@@ -273,13 +273,18 @@ impl Group {
     }
 
     pub(super) async fn detach(&self) -> Result<(), Error> {
-        let deadline = {
+        let closing = {
             let mut state = self.state.lock();
             state.is_closing = true;
-            state.settings.calls.deadline()
+            let deadline = state.settings.calls.deadline();
+            // A session that was never attached holds nothing, and may be down for long.
+            let asked = state.sessions.iter().enumerate().filter_map(|(index, session)| {
+                let closing = session.detach(deadline);
+                (index == 0 || session.common.shared.has_begun()).then_some(closing)
+            });
+            asked.collect()
         };
-        let answers = join_all(self.ask(|reply| Command::Detach { reply, deadline })).await;
-        answers.into_iter().try_for_each(|answer| answer.unwrap_or(Err(Error::Closed("consumer"))))
+        close_all(closing).await
     }
 
     pub(super) fn abort(&self) {
@@ -364,6 +369,21 @@ impl Session {
         let (next, dropped) = self.common.shared.poll_next(cx);
         self.common.give_back(dropped);
         next.map(|next| next.map(|next| next.map(|delivery| (delivery, self.common.clone()))))
+    }
+
+    fn detach(&self, deadline: Instant) -> Closing<'static> {
+        let (waiter, settled) = oneshot::channel();
+        let (reply, detached) = oneshot::channel();
+        self.send(Command::Settled(waiter));
+        self.send(Command::Detach { reply, deadline });
+        let shared = self.common.shared.clone();
+        let idle = async move {
+            if settled.await.is_err() || shared.load(Instant::now()).held > 0 {
+                std::future::pending::<()>().await;
+            }
+        };
+        let ended = async { detached.await.unwrap_or(Err(Error::Closed("consumer"))) };
+        Closing { ended: Box::pin(ended), idle: Box::pin(idle) }
     }
 
     fn set_credit(&mut self, credit: u32) {

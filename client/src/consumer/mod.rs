@@ -236,7 +236,8 @@ impl<T, C> ConsumerBuilder<T, C> {
 /// On a partitioned queue it has a session in each partition, also in those that are added later, and divides
 /// its credit among them. Each gets at least 1. If that is more than the credit, the application still holds
 /// no more, and a surplus is released without counting an attempt. A partition that is unavailable does not
-/// stop the others. Attaching needs partition 0.
+/// stop the others, and delays a detach by seconds unless it has unsettled messages. Attaching needs
+/// partition 0.
 ///
 /// Dropping the consumer stops it immediately, and the server releases its leases after the session timeout.
 /// [`Consumer::detach`] shuts down gracefully and releases them at once.

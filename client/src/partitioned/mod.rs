@@ -4,6 +4,7 @@
 //! and says how many, so unpartitioned queues cost no extra call. Producers, consumers and readers keep one
 //! session for each partition in their own modules.
 
+mod closing;
 mod turns;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ use crate::calls::Caller;
 use crate::error::{Error, Reason, Refusal};
 use crate::message::Meta;
 
+pub(crate) use closing::{Closing, close_all};
 pub(crate) use turns::{Load, Turns};
 
 /// How often the count of a partitioned queue is read again, to find added partitions.

@@ -20,7 +20,7 @@ use super::stream::{Opener, Stream};
 use crate::calls::Caller;
 use crate::error::Error;
 use crate::message::Meta;
-use crate::partitioned::destination;
+use crate::partitioned::{Closing, close_all, destination};
 
 /// What all sessions of a producer have in common.
 pub(super) struct Settings {
@@ -166,9 +166,10 @@ impl Sessions {
         let mut closes = Vec::new();
         // The session of a partition that is down has nothing left to send, and expires.
         for session in all.iter().filter(|it| Arc::ptr_eq(it, &self.first) || *it.shared.connected.borrow()) {
-            closes.push(session.close(&self.settings));
+            let ended = Box::pin(session.close(&self.settings));
+            closes.push(Closing { ended, idle: Box::pin(std::future::ready(())) });
         }
-        flushed.and(join_all(closes).await.into_iter().collect())
+        flushed.and(close_all(closes).await)
     }
 }
 

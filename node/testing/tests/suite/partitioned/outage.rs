@@ -103,3 +103,21 @@ async fn messages_without_a_key_are_refused_only_when_every_partition_is_full() 
     refused(producer.publish(8).await, &Reason::QueueFull);
     producer.close().await.unwrap();
 }
+
+#[tokio::test]
+async fn closing_does_not_wait_for_a_partition_that_went_down_after_it_was_used() {
+    let (cluster, cut) = (TestCluster::start().await, Cut::default());
+    let (subscription, settings) = Default::default();
+    cluster.client().queues().create_partitioned("q", 2, 0, subscription, settings).await.unwrap();
+    let builder = Client::builder().endpoints(cluster.endpoints()).timeout(2 * PATIENCE);
+    let client = builder.connector(cut.clone()).build().unwrap();
+    let producer = client.queue::<u32>("q").producer().open().await.unwrap();
+    let mut consumer = attach(&client, 8).await;
+    for partition in 0..2 {
+        producer.publish(Message::new(0).partition(partition)).await.unwrap();
+        next(&mut consumer).await.ack().await.unwrap();
+    }
+    cut.cut.send_replace(true);
+    soon(producer.close()).await.unwrap();
+    soon(consumer.detach()).await.unwrap();
+}

@@ -1,0 +1,39 @@
+//! Ends the sessions of a producer or consumer, without waiting for a partition that is down.
+
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join_all};
+use tokio::sync::watch;
+
+use crate::error::Error;
+
+/// How long a session with nothing outstanding may take to end. It outlasts an election.
+const GRACE: Duration = Duration::from_secs(3);
+
+/// A session that has been told to end.
+pub(crate) struct Closing<'a> {
+    pub(crate) ended: BoxFuture<'a, Result<(), Error>>,
+    /// Resolves once nothing of it is unconfirmed or unsettled.
+    pub(crate) idle: BoxFuture<'a, ()>,
+}
+
+/// Waits for all. An idle session that does not end in time is left to expire, if another has ended.
+pub(crate) async fn close_all(sessions: Vec<Closing<'_>>) -> Result<(), Error> {
+    let any_ended = &watch::Sender::new(false);
+    let mut all = Vec::new();
+    for Closing { ended, idle } in sessions {
+        let expendable = async move {
+            idle.await;
+            tokio::time::sleep(GRACE).await;
+            let _ = any_ended.subscribe().wait_for(|ended| *ended).await; // the sender outlives this
+        };
+        all.push(async move {
+            tokio::select! {
+                biased;
+                result = ended => result.inspect(|()| any_ended.send_modify(|ended| *ended = true)),
+                () = expendable => Ok(()),
+            }
+        });
+    }
+    join_all(all).await.into_iter().collect()
+}
