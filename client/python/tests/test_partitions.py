@@ -191,3 +191,26 @@ def test_a_commit_that_is_in_transit_is_not_reported_as_unknown(client, settings
     assert isinstance(raised.value, errors.OutcomeUnknownError)
     assert isinstance(raised.value.__cause__, errors.InTransitError)
     full.delete()
+
+
+@pytest.mark.parametrize("commits_itself", [False, True])
+def test_steps_go_on_and_keep_their_order_while_their_target_is_full(client, commits_itself):
+    orders, ledger = client.queue("orders"), client.queue("ledger")
+    orders.create(order="key", partitions=2, shards=1)
+    ledger.create(partitions=2, shards=1, max_length=1)
+    ledger.publish(-1, partition=1)
+    orders.publish_many([Message(n, key="anna", partition=0) for n in range(40)])
+
+    @orders.worker(concurrency=1)
+    def book(job):
+        step = job.transaction().publish(ledger, job.value, partition=1)
+        if commits_itself:
+            step.commit()
+        return step
+
+    with book:
+        until(lambda: orders.stats().length == 0)
+    assert ledger.stats().in_transit == 40
+    ledger.update(max_length=100)
+    with ledger.consumer() as consumer:
+        assert [delivery.value for delivery in take(consumer, 41)] == list(range(-1, 40))
