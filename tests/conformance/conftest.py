@@ -59,8 +59,11 @@ def sites():
 def layout(request, sites):
     entry = entry_of(request.node, request.param)
     layout = sites.open(site_of(request.node))
-    with layout.scenario(entry):
-        yield layout
+    with ExitStack() as broken:
+        broken.callback(sites.close)  # a cluster that does not heal must not fail the next scenario too
+        with layout.scenario(entry):
+            yield layout
+        broken.pop_all()
 
 
 @pytest.fixture

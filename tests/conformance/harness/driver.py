@@ -69,6 +69,15 @@ def fan_in(name, index, of, queue, value, key=None):
     return publish(queue, value, key) | {"op": "fan_in", "key": name, "index": index, "of": of}
 
 
+def fan_in_timeout(name: str, of: int, timeout_ms: int, queue: Queue, key: str) -> dict[str, object]:
+    return publish(queue, key, key) | {
+        "op": "fan_in_timeout",
+        "key": name,
+        "of": of,
+        "timeout_ms": timeout_ms,
+    }
+
+
 def wait_for_event(name: str, timeout_ms: int, queue: Queue, value: object, key: str) -> dict[str, object]:
     return publish(queue, value, key) | {"op": "wait_for_event", "key": name, "timeout_ms": timeout_ms}
 

@@ -60,7 +60,7 @@ def placed(value: Any, *names: str) -> dict[str, Any]:
 
 
 def describe(message):
-    metadata = fields(message, "id", "key", "subject", "headers", "priority", "event")
+    metadata = fields(message, "id", "key", "subject", "headers", "priority", "event", "timed_out")
     return placed(message, "position", "token", "attempt", "value") | metadata
 
 
@@ -70,7 +70,7 @@ def status(found: quorate.Status | None) -> dict[str, Any] | None:
 
 async def commit(tx: Any) -> dict[str, Any]:
     result = await done(tx.commit())
-    return {"positions": [it.position for it in result.published], "versions": result.versions}
+    return {"positions": [it.position for it in result.published]} | fields(result, "versions", "outcomes")
 
 
 def lease(command: dict[str, Any]) -> tuple[int | None, int]:
@@ -202,6 +202,9 @@ class Driver:
             ),
             "wait_for_event": lambda step: tx.wait_for_event(
                 step["key"], step["timeout_ms"] / 1000, self.queue(step), message(step["message"])
+            ),
+            "fan_in_timeout": lambda step: tx.fan_in_timeout(
+                step["key"], step["of"], step["timeout_ms"] / 1000, self.queue(step), message(step["message"])
             ),
             "signal": lambda step: tx.signal(step["key"], step["value"]),
         }

@@ -40,6 +40,7 @@ const describe = (message) => ({
   subject: message.subject ?? '',
   headers: mapValues(message.headers, toBase64),
   event: message.event ?? null,
+  timed_out: message.timedOut,
 });
 
 const statusOf = (found) =>
@@ -61,22 +62,22 @@ function failure(error) {
 const answer = (result) => result.then((ok) => ({ ok: ok ?? null }), failure);
 
 async function commit(tx) {
-  const { published, versions } = await tx.commit();
-  return { positions: published.map((it) => it.position), versions };
+  const { published, versions, outcomes = [] } = await tx.commit();
+  return { positions: published.map((it) => it.position), versions, outcomes };
 }
 
 function addStep(tx, step) {
+  const message = () => [queueOf(step), step.message.value, optionsOf(step.message)];
   return {
     ack: () => tx.ack(held.get(leaseOf(step))),
-    publish: () => tx.publish(queueOf(step), step.message.value, optionsOf(step.message)),
+    publish: () => tx.publish(...message()),
     put: () => tx.put(step.key, fromBase64(step.value), { codec: quorate.bytes }),
     delete: () => tx.delete(step.key),
     require: () => tx.requireVersion(step.key, BigInt(step.version)),
     require_length_below: () => tx.requireLengthBelow(queueOf(step), step.length),
-    fan_in: () =>
-      tx.fanIn(step.key, step.index, step.of, queueOf(step), step.message.value, optionsOf(step.message)),
-    wait_for_event: () =>
-      tx.waitForEvent(step.key, step.timeout_ms, queueOf(step), step.message.value, optionsOf(step.message)),
+    fan_in: () => tx.fanIn(step.key, step.index, step.of, ...message()),
+    fan_in_timeout: () => tx.fanInTimeout(step.key, step.of, step.timeout_ms, ...message()),
+    wait_for_event: () => tx.waitForEvent(step.key, step.timeout_ms, ...message()),
     signal: () => tx.signal(step.key, step.value),
   }[step.op]();
 }

@@ -154,7 +154,7 @@ impl Driver {
             "ack" => tx.ack(&self.held[&wire::lease(step)]),
             _ => wire::step(&self.client, tx, step),
         });
-        Ok(wire::committed(&tx.commit().await?))
+        wire::commit(tx).await
     }
 
     fn work(&mut self, command: &Value) {

@@ -65,7 +65,7 @@ pub(crate) async fn remote(jobs: Jobs, job: Job<Value>) -> Result<Handled, Strin
         "commit" => steps().into(),
         "commit_inside" => steps().commit().await.map(drop).into(),
         "try_commit" => {
-            let answer = wire::answer(steps().commit().await.map(|done| wire::committed(&done)));
+            let answer = wire::answer(wire::commit(steps()).await);
             println!("{}", json!({ "tried": answer }));
             ().into()
         }

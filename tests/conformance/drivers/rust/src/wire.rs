@@ -7,8 +7,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use quorate_client::{
-    Client, Codec, Committed, Delivery, Error, Json, Message, MessageStatus, Meta, Outcome, Pending, Queue,
-    Raw, Reason, Transaction,
+    Client, Codec, Delivery, Error, Json, Message, MessageStatus, Meta, Outcome, Pending, Queue, Raw, Reason,
+    StepOutcome, Transaction,
 };
 use serde_json::{Map, Value, json};
 
@@ -133,6 +133,7 @@ pub(crate) fn delivery(delivery: &Delivery<Value>) -> Value {
         "headers": headers,
         "priority": meta.priority,
         "event": delivery.event::<Value>().expect("an event is JSON"),
+        "timed_out": delivery.timed_out(),
     });
     placed(fields, delivery.partition())
 }
@@ -157,9 +158,11 @@ fn variant(value: impl Debug) -> String {
     format!("{value:?}").to_lowercase()
 }
 
-pub(crate) fn committed(done: &Committed) -> Value {
+pub(crate) async fn commit(tx: Transaction) -> Result<Value, Error> {
+    let (done, outcomes) = tx.commit_with_outcomes().await?;
+    let outcomes: Vec<_> = outcomes.into_iter().map(StepOutcome::as_str).collect();
     let positions: Vec<_> = done.receipts().map(|receipt| receipt.position).collect();
-    json!({ "positions": positions, "versions": done.versions })
+    Ok(json!({ "positions": positions, "versions": done.versions, "outcomes": outcomes }))
 }
 
 pub(crate) fn outcome(command: &Value) -> Outcome {
@@ -189,6 +192,11 @@ pub(crate) fn step(client: &Client, tx: Transaction, step: &Value) -> Transactio
         "wait_for_event" => {
             let timeout = millis(&step["timeout_ms"]).expect("a timeout");
             tx.wait_for_event(key, timeout, &queue(client, step), message(&step["message"]))
+        }
+        "fan_in_timeout" => {
+            let timeout = millis(&step["timeout_ms"]).expect("a timeout");
+            let of = number(&step["of"]) as u32;
+            tx.fan_in_timeout(key, of, timeout, &queue(client, step), message(&step["message"]))
         }
         "signal" => tx.signal(key, &step["value"]),
         other => panic!("unknown step {other}"),
