@@ -76,7 +76,7 @@ def test_cancelling_ends_a_message_in_any_state(layout: Layout, client: Driver, 
     queue.has(length=0, acknowledged=0)
 
 
-@pytest.mark.parametrize("local", [False, True])
+@pytest.mark.parametrize("local", [False, pytest.param(True, marks=pytest.mark.full)])
 @everywhere(down=BY_ID)
 def test_a_cancelled_job_ships_nothing(layout: Layout, client: Driver, local: bool) -> None:
     orders, shipments = layout.queue().add({"json": 7, "id": "order"}), layout.queue()

@@ -50,7 +50,7 @@ def check_spread(client: Driver, queue: Queue, count: int) -> None:
     queue.has(published=count, length=0)
 
 
-@pytest.mark.parametrize("named", [False, True])
+@pytest.mark.parametrize("named", [False, pytest.param(True, marks=pytest.mark.full)])
 @pytest.mark.outage
 @everywhere(quota=Needs("publish"))
 def test_published_messages_without_keys_are_spread(layout: Layout, client: Driver, named: bool) -> None:
@@ -62,6 +62,7 @@ def test_published_messages_without_keys_are_spread(layout: Layout, client: Driv
     check_spread(client, queue, 12)
 
 
+@pytest.mark.outage
 @everywhere(quota=Needs("commit"))
 def test_committed_messages_without_keys_are_spread(layout: Layout, client: Driver) -> None:
     queue = layout.spread()

@@ -1,13 +1,17 @@
 """The layouts are what they claim to be, and no scenario can leave one out."""
 
+import itertools
+import subprocess
+import sys
 from collections.abc import Callable
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 from harness.driver import Driver, fails, publish
-from harness.entries import Apart, Needs, Same, entry_of, everywhere
+from harness.entries import LAYOUTS, Apart, Needs, Same, entry_of, everywhere
 from harness.layout import KEYS, Layout
-from harness.matrix import site_of
+from harness.matrix import SLICE_LANGUAGES, site_of
 
 # The shard of each partition of the namespace.
 SHARDS = {"plain": [0], "shard": [1], "partitioned": [1, 2, 1, 2], "down": [1, 2, 1, 3], "quota": [0]}
@@ -57,3 +61,10 @@ def test_a_read_of_all_partitions_fails_if_one_is_down(
 def test_a_scenario_without_an_entry_for_each_layout_fails(marks: list[pytest.MarkDecorator]) -> None:
     with pytest.raises(pytest.fail.Exception, match="entry"):
         entry_of(SimpleNamespace(iter_markers=lambda _: marks), "plain")
+
+
+def test_the_slice_has_every_language_on_every_layout() -> None:
+    command = [sys.executable, "-m", "pytest", "--collect-only", "--quiet", "--slice"]
+    names = subprocess.check_output(command, cwd=Path(__file__).parent, text=True)
+    pairs = itertools.product(LAYOUTS, SLICE_LANGUAGES)
+    assert [pair for pair in pairs if f"[{'-'.join(pair)}" not in names] == []

@@ -49,7 +49,7 @@ def test_a_fan_in_joins_children_on_different_queues(layout: Layout, start: Star
     assert received(client, ready, len(layout.keys)) == dict.fromkeys(layout.keys)
 
 
-@pytest.mark.parametrize("local", [False, True])
+@pytest.mark.parametrize("local", [False, pytest.param(True, marks=pytest.mark.full)])
 @everywhere(quota=Needs("finish"))
 def test_a_fan_in_joins_children_with_different_keys(layout: Layout, client: Driver, local: bool) -> None:
     guests, ready, host = orders(layout), layout.spread(), layout.keys[1]
@@ -88,7 +88,7 @@ class Payments:
         return received(client, self.decisions, len(self.keys))
 
 
-@pytest.mark.parametrize("sender", ["client", "handler"])
+@pytest.mark.parametrize("sender", ["client", pytest.param("handler", marks=pytest.mark.full)])
 @everywhere(quota=Needs("finish"))
 def test_a_signal_wakes_its_waiter(layout: Layout, client: Driver, start: Start, sender: str) -> None:
     payments = Payments(layout)
@@ -99,7 +99,11 @@ def test_a_signal_wakes_its_waiter(layout: Layout, client: Driver, start: Start,
 
 
 @pytest.mark.parametrize(
-    "sender", [pytest.param("client", marks=pytest.mark.layouts(quota=Needs("commit", "finish"))), "handler"]
+    "sender",
+    [
+        pytest.param("client", marks=pytest.mark.layouts(quota=Needs("commit", "finish"))),
+        pytest.param("handler", marks=pytest.mark.full),
+    ],
 )
 @everywhere(quota=Needs("finish"))
 def test_an_early_signal_is_kept_for_its_waiter(
