@@ -44,6 +44,8 @@ pub struct World {
     pub rows_max: Option<u64>,
     /// The format version of its entries, if not the newest.
     pub version: Option<u32>,
+    /// The reference model, if it has to agree with every entry.
+    pub naive: Option<quorate_model::naive::Naive>,
 }
 
 /// The text of a golden file. With `QUORATE_GOLDEN=write`, one that does not exist is written first.
@@ -119,17 +121,13 @@ impl World {
     /// Applies one entry and checks every invariant after it.
     pub fn entry(&mut self, verbs: Vec<Op>) -> Vec<Outcome> {
         let commands = verbs.into_iter().map(Command::from).collect();
-        let applied = apply_within(
-            &mut self.store,
-            &Batch {
-                format_version: self.version.unwrap_or(quorate_machine::FORMAT_VERSION),
-                time_ms: self.clock_ms,
-                commands,
-            }
-            .encode(),
-            self.rows_max.unwrap_or(ENTRY_ROWS),
-        )
-        .expect("memory works");
+        let format_version = self.version.unwrap_or(quorate_machine::FORMAT_VERSION);
+        let batch = Batch { format_version, time_ms: self.clock_ms, commands };
+        let rows_max = self.rows_max.unwrap_or(ENTRY_ROWS);
+        let applied = apply_within(&mut self.store, &batch.encode(), rows_max).expect("memory works");
+        if let Some(naive) = &mut self.naive {
+            crate::lockstep::follow(&self.store, naive, &batch, &applied);
+        }
         if !self.unchecked {
             check::check(&self.store).expect("the state is sound");
         }

@@ -2,7 +2,6 @@
 
 mod exchanges;
 pub mod largest;
-mod model;
 mod random;
 mod relays;
 mod restored;
@@ -19,6 +18,7 @@ use quorate_machine::message::{Message, attributes};
 use quorate_machine::read::{self, Outbound, Waiting};
 use quorate_machine::reply::{Outcome, Refusal, Reply};
 use quorate_machine::tables::Table;
+use quorate_model::naive::Naive;
 use quorate_terms::partitions::bind;
 use quorate_terms::routing::EXCHANGES;
 
@@ -32,7 +32,16 @@ struct Cluster([World; 3]);
 
 impl Cluster {
     fn new() -> Self {
-        let mut cluster = Self([World::new(), World::new(), World::new()]);
+        Self::of(World::new)
+    }
+
+    /// One whose shards are each compared with the reference model.
+    fn modelled() -> Self {
+        Self::of(|| World { naive: Some(Naive::default()), ..World::new() })
+    }
+
+    fn of(world: impl Fn() -> World) -> Self {
+        let mut cluster = Self([world(), world(), world()]);
         (1..PARTITIONS).for_each(|at| drop(cluster.ok(at, add_partition(at))));
         cluster
     }

@@ -1,7 +1,7 @@
-//! Gives the same random history to the shards and to the [model](super::model), and compares them after each
-//! step. Relays are partial, repeated, late, and out of order between outboxes.
+//! Gives a random history to the shards, each of which is compared with the reference model after every
+//! entry. Relays are partial, repeated, late, and out of order between outboxes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -14,14 +14,18 @@ use quorate_machine::command::{
 };
 use quorate_machine::message::Message;
 use quorate_machine::read::{self, Outbound};
-use quorate_machine::reply::{Refusal, Reply};
+use quorate_machine::reply::Reply;
+use quorate_model::partitions::Movement;
 use quorate_terms::routing::EXCHANGES;
 
-use super::model::{DEAD, EVERYWHERE, Entry, Item, Model, Refused, Settings, Way};
 use super::{Cluster, PARTITIONS, attach, batch, bound, partitioned, plain, publish, raise};
 use crate::common::{holder, range};
 use crate::outbox::delete;
 
+/// The target of forward rules.
+const DEAD: &str = "dead";
+/// Every queue has a route for its own name and for this subject.
+const EVERYWHERE: &str = "all";
 const NAMES: [&str; 3] = ["a", "b", DEAD];
 
 #[derive(Clone, Debug)]
@@ -115,20 +119,29 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A relay on its way, for the shard and for the model.
+/// What the steps change of a queue.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Settings {
+    partitions: u32,
+    max_length: u64,
+    /// What fails goes to [`DEAD`].
+    forwards: bool,
+    /// A second subscription, which matches nothing, and whether it is paused.
+    spare: Option<bool>,
+}
+
+/// A relay on its way.
 #[derive(Clone)]
 struct Flight {
     outbox: Outbound,
     target: u32,
     relay: Relay,
-    /// The definition that the source had when it sent the relay.
-    defined: u64,
-    parcels: Vec<Vec<Item>>,
 }
 
 struct Run {
     cluster: Cluster,
-    model: Model,
+    /// The messages that have arrived: their source, their number there and their target.
+    arrived: BTreeSet<(u32, u64, u32)>,
     flights: Vec<Flight>,
     /// What the sources have heard: by source, outbox and target, the number below which all has arrived.
     heard: BTreeMap<(u32, Bytes, u32), u64>,
@@ -137,23 +150,8 @@ struct Run {
     published: u32,
 }
 
-fn way(outbox: &Outbound) -> Way {
-    Way { source: outbox.source, target: outbox.target, cargo: outbox.cargo, queue: outbox.queue.clone() }
-}
-
-fn refused(refusal: Refusal) -> Refused {
-    match refusal {
-        Refusal::UnknownQueue(_) => Refused::UnknownQueue,
-        Refusal::Unroutable(_) => Refused::Unroutable,
-        Refusal::QueueFull { .. } => Refused::Full,
-        Refusal::Invalid { field: "partition", .. } => Refused::Invalid,
-        Refusal::Invalid { field: "queue", .. } => Refused::Behind,
-        other => panic!("the model does not know {other:?}"),
-    }
-}
-
-fn entering(at: Option<u32>) -> (u32, String, Entry) {
-    at.map_or((0, String::new(), Entry::Unbound), |at| (at, bound(at), Entry::Bound))
+fn entering(at: Option<u32>) -> (u32, String) {
+    at.map_or((0, String::new()), |at| (at, bound(at)))
 }
 
 fn routes(name: &str) -> Vec<String> {
@@ -167,7 +165,7 @@ fn delivery() -> Delivery {
 
 impl Run {
     fn new() -> Self {
-        let mut cluster = Cluster::new();
+        let mut cluster = Cluster::modelled();
         let open = |at| {
             let open = OpenProducer {
                 namespace: bound(at),
@@ -181,7 +179,7 @@ impl Run {
         let sessions = (0..PARTITIONS).map(open).collect();
         Self {
             cluster,
-            model: Model::default(),
+            arrived: BTreeSet::new(),
             flights: Vec::new(),
             heard: BTreeMap::new(),
             sessions,
@@ -204,8 +202,8 @@ impl Run {
                 }
             }
             Step::Transact(at, mut parts) => {
-                let (at, namespace, entry) = entering(at);
-                // The model of one shard covers exchanges in partition 0.
+                let (at, namespace) = entering(at);
+                // Partition 0 resolves its exchanges itself; `exchanges` covers that.
                 parts.iter_mut().filter(|(queue, _)| at == 0 && *queue == EXCHANGES).for_each(|it| it.0 = "");
                 parts.iter_mut().for_each(|(_, messages)| self.number(messages));
                 let publish = parts.iter().map(|(queue, messages)| batch(queue, messages)).collect();
@@ -214,8 +212,7 @@ impl Run {
                 let routing = read::routing(self.cluster.store(0), &bound(0), &routed);
                 let exchange_routes = routing.expect("the default exchange exists").routes;
                 let command = Transact { namespace, publish, exchange_routes, ..Transact::default() };
-                let reply = self.cluster.run(at, command);
-                assert_eq!(reply.map(drop).map_err(refused), self.model.transact(at, entry, &parts));
+                drop(self.cluster.run(at, command));
             }
             Step::Consume { at, queue, count, fails } => self.consume(at, queue, count, fails),
             Step::Send { lane, parcels, is_late, is_answered } => {
@@ -231,7 +228,6 @@ impl Run {
             Step::Tick(at) => drop(self.cluster.ok(at, Tick {})),
             Step::Drain => self.drain(),
         }
-        self.compare();
     }
 
     /// Gives each message a body of its own.
@@ -243,7 +239,7 @@ impl Run {
     }
 
     fn partition(&mut self, name: &str, partitions: u32) {
-        let before = self.model.settings(0, name);
+        let before = self.settings(0, name);
         let create = CreateQueue { settings: delivery(), routes: routes(name), ..plain(name) };
         let op = match before {
             Some(before) if partitions <= before.partitions => return,
@@ -252,81 +248,64 @@ impl Run {
             None => partitioned(create, partitions),
         };
         self.cluster.ok(0, op);
-        self.model.define(name, Some(Settings { partitions, ..before.unwrap_or_default() }));
     }
 
     fn change(&mut self, queue: &str, change: Change) {
-        let Some(mut settings) = self.model.settings(0, queue) else { return };
+        let Some(settings) = self.settings(0, queue) else { return };
         let (namespace, name) = (String::new(), "spare".to_owned());
         let op: Op = match change {
-            Change::Delete => {
-                self.cluster.ok(0, delete(queue));
-                return self.model.define(queue, None);
-            }
+            Change::Delete => delete(queue),
             Change::Replace(partitions) => {
                 self.change(queue, Change::Delete);
                 return self.partition(queue, partitions);
             }
             Change::Limit(max_length) => {
-                settings.max_length = max_length;
                 let own = QueueSettings { max_length, ..QueueSettings::default() };
                 UpdateQueue { namespace, name: queue.into(), queue: own, revision: 0, routes: routes(queue) }
                     .into()
             }
             Change::Rule => {
-                settings.forwards ^= true;
-                let exhausted = if settings.forwards { DEAD } else { "" }.into();
+                let exhausted = if settings.forwards { "" } else { DEAD }.into();
                 let forward = Forward { exhausted, ..Forward::default() };
                 UpdateSub { queue: queue.into(), settings: delivery(), forward, ..UpdateSub::default() }
                     .into()
             }
             Change::Spare => {
-                settings.spare = settings.spare.map_or(Some(false), |is_paused| (!is_paused).then_some(true));
                 let filter = Some(Filter { subject: "nothing".into(), headers: Vec::new() });
                 match settings.spare {
-                    Some(false) => {
-                        CreateSub { queue: queue.into(), name, filter, ..CreateSub::default() }.into()
-                    }
-                    Some(true) => Pause { namespace, queue: queue.into(), name, paused: true }.into(),
-                    None => DeleteSub { namespace, queue: queue.into(), name }.into(),
+                    None => CreateSub { queue: queue.into(), name, filter, ..CreateSub::default() }.into(),
+                    Some(false) => Pause { namespace, queue: queue.into(), name, paused: true }.into(),
+                    Some(true) => DeleteSub { namespace, queue: queue.into(), name }.into(),
                 }
             }
         };
         self.cluster.ok(0, op);
-        self.model.define(queue, Some(settings));
     }
 
     fn publish(&mut self, at: Option<u32>, queue: &str, mut messages: Vec<Message>, in_session: bool) {
-        let (at, namespace, entry) = entering(at);
+        let (at, namespace) = entering(at);
         self.number(&mut messages);
         let (mut command, last) = (publish(&namespace, queue, &messages), &mut self.sessions[at as usize]);
         if in_session {
             let first_seq = last.first_seq + last.lengths.len() as u64;
             command = Publish { producer: last.producer, epoch: last.epoch, first_seq, ..command };
         }
-        let reply = self.cluster.run(at, command.clone()).map(drop).map_err(refused);
-        assert_eq!(reply, self.model.publish(at, entry, queue, &messages));
-        if in_session && reply.is_ok() {
+        if self.cluster.run(at, command.clone()).is_ok() && in_session {
             *last = command;
         }
     }
 
     fn consume(&mut self, at: u32, queue: &str, count: u32, fails: bool) {
-        let expected = self.model.consume(at, queue, count as usize, fails);
-        if expected == 0 {
+        let Ok(Reply::Attached(session)) = self.cluster.run(at, attach(&bound(at), queue, count)) else {
             return;
-        }
-        let Reply::Attached(session) = self.cluster.ok(at, attach(&bound(at), queue, count)) else {
-            panic!("it attaches")
         };
         let (world, consumer) = (self.cluster.world(at), session.consumer);
         let outcome = if fails { Settled::Retry } else { Settled::Ack };
         let ranges: Vec<_> = world.got().into_iter().map(|got| range(got, 1, outcome)).collect();
-        assert_eq!(ranges.len(), expected);
         // In one entry, so that it gets no more.
         let detach = Detach { consumer, generation: session.generation, died: false };
-        let replies =
-            world.entry(vec![Settle { consumer, ranges, reasons: Vec::new() }.into(), detach.into()]);
+        let settle = (!ranges.is_empty()).then(|| Settle { consumer, ranges, reasons: Vec::new() }.into());
+        let replies = world.entry(settle.into_iter().chain([detach.into()]).collect());
         assert!(replies.iter().all(Result::is_ok), "{replies:?}");
     }
 
@@ -339,35 +318,26 @@ impl Run {
     fn due(&self, most: usize) -> Vec<Flight> {
         let mut all = Vec::new();
         for outbox in (0..PARTITIONS).flat_map(|at| self.cluster.outboxes(at)) {
-            let (waiting, modelled) = (self.cluster.waiting(&outbox), self.model.outboxes.get(&way(&outbox)));
-            let queue = self.model.queues.get(&(outbox.source, outbox.queue.clone()));
+            let waiting = self.cluster.waiting(&outbox);
             for target in 0..PARTITIONS {
-                let both = waiting.iter().zip(modelled.into_iter().flatten());
-                let some = both.filter(|(one, _)| self.lacks(&outbox, target, one)).take(most);
-                let (numbers, parcels): (Vec<_>, Vec<_>) =
-                    some.map(|(one, items)| (one.numbers.start, items.clone())).unzip();
-                if !parcels.is_empty() {
+                let some = waiting.iter().filter(|one| self.lacks(&outbox, target, one)).take(most);
+                let numbers = Vec::from_iter(some.map(|one| one.numbers.start));
+                if !numbers.is_empty() {
                     let relay = read::relay(self.cluster.store(outbox.source), &outbox, target, &numbers);
-                    all.push(Flight {
-                        outbox: outbox.clone(),
-                        target,
-                        relay: relay.expect("memory works"),
-                        defined: queue.map_or(0, |queue| queue.defined),
-                        parcels,
-                    });
+                    all.push(Flight { outbox: outbox.clone(), target, relay: relay.expect("memory works") });
                 }
             }
         }
         all
     }
 
-    fn arrive(&mut self, Flight { outbox, target, relay, defined, parcels }: &Flight, is_answered: bool) {
-        let (next, blocked) = self.cluster.deliver(*target, relay);
-        assert_eq!(
-            blocked.map(refused),
-            self.model.deliver(&way(outbox), *target, *defined, parcels).err(),
-            "{relay:?}"
-        );
+    fn arrive(&mut self, Flight { outbox, target, relay }: &Flight, is_answered: bool) {
+        let (next, _) = self.cluster.deliver(*target, relay);
+        for movement in self.cluster.world(*target).naive.iter().flat_map(|naive| &naive.transit.movements) {
+            if let Movement::Taken { source, number, is_discarded: false, .. } = movement {
+                assert!(self.arrived.insert((*source, *number, *target)), "{movement:?} a second time");
+            }
+        }
         if is_answered {
             let heard = self.heard.entry((outbox.source, outbox.key.clone(), *target)).or_default();
             *heard = next.max(*heard);
@@ -381,13 +351,6 @@ impl Run {
                 |one: &read::Waiting| one.targets.clone().any(|target| self.lacks(&outbox, target, one));
             let numbers: Vec<u64> =
                 waiting.iter().filter(|one| !stays(one)).map(|one| one.numbers.start).collect();
-            // The model has forgotten what belongs to a deleted queue.
-            if let Some(parcels) =
-                self.model.outboxes.get_mut(&way(&outbox)).filter(|_| !waiting[0].targets.is_empty())
-            {
-                let mut each = waiting.iter();
-                parcels.retain(|_| each.next().is_some_and(|one| !numbers.contains(&one.numbers.start)));
-            }
             if !numbers.is_empty() {
                 self.cluster.ok(at, TrimRelayed { numbers });
             }
@@ -408,29 +371,6 @@ impl Run {
             (read::queue(store, &bound(at), name).ok()?, read::subs(store, &bound(at), name).ok()?);
         let (forwards, spare) = (subs[0].forward.exhausted == DEAD, subs.get(1).map(|sub| sub.paused));
         Some(Settings { partitions: queue.partitions, max_length: queue.queue.max_length, forwards, spare })
-    }
-
-    fn compare(&self) {
-        for (at, name) in (0..PARTITIONS).flat_map(|at| NAMES.map(|name| (at, name))) {
-            assert_eq!(self.settings(at, name), self.model.settings(at, name), "{name} in {at}");
-        }
-        for ((at, name), queue) in &self.model.queues {
-            // Forwarded copies have headers that the model leaves out.
-            let stored = self.cluster.messages(*at, name).into_iter();
-            let stored: Vec<Message> = stored.map(|one| Message { headers: Vec::new(), ..one }).collect();
-            assert_eq!(stored, queue.messages, "{name} in {at}");
-        }
-        let mut stored = BTreeMap::<Way, Vec<usize>>::new();
-        for outbox in (0..PARTITIONS).flat_map(|at| self.cluster.outboxes(at)) {
-            for one in self.cluster.waiting(&outbox).into_iter().filter(|one| !one.targets.is_empty()) {
-                stored.entry(way(&outbox)).or_default().push(one.numbers.count());
-            }
-        }
-        let modelled = self.model.outboxes.iter().filter(|(_, parcels)| !parcels.is_empty());
-        assert_eq!(
-            stored,
-            modelled.map(|(way, parcels)| (way.clone(), parcels.iter().map(Vec::len).collect())).collect()
-        );
     }
 
     /// Once every queue exists and has room, everything arrives, and all partitions agree.
