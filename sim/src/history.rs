@@ -4,6 +4,7 @@
 //! recorded before another call's start, the two did not overlap.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
@@ -47,6 +48,11 @@ const KEYS: u64 = 3;
 /// Whether a queue orders by key: its name says so.
 pub(crate) fn is_keyed(queue: &str) -> bool {
     queue.starts_with("keyed-")
+}
+
+/// Whether the history has every publish to a queue. Other checks judge the rest.
+pub(crate) fn is_followed(queue: &str) -> bool {
+    !queue.starts_with("model-") && !queue.starts_with("flow-")
 }
 
 /// The key, by its number, of a message with this number in its body, in a queue that orders by keys.
@@ -358,11 +364,23 @@ impl fmt::Display for Event {
     }
 }
 
+/// A complete backup.
+#[derive(Debug, Clone)]
+pub(crate) struct Backup {
+    pub(crate) began: Duration,
+    pub(crate) ended: Duration,
+    /// One for each shard.
+    pub(crate) sections: Vec<quorate_storage::backup::Head>,
+}
+
 /// The events of a run, so far.
 #[derive(Debug, Default)]
 pub struct History {
     events: RefCell<Vec<Event>>,
     ops: RefCell<u64>,
+    /// The namespace or partition of each actor that does not work in `default`.
+    sites: RefCell<BTreeMap<Who, String>>,
+    backups: RefCell<Vec<Backup>>,
 }
 
 impl History {
@@ -387,6 +405,31 @@ impl History {
     /// Records an annotation that belongs to no client.
     pub fn note(&self, note: impl Into<String>) {
         self.push(None, What::Note(note.into()));
+    }
+
+    /// Says in which namespace or partition an actor's calls run.
+    pub(crate) fn place(&self, who: Who, site: &str) {
+        self.sites.borrow_mut().insert(who, quorate_model::namespaces::stored(site).to_owned());
+    }
+
+    /// The clients' events, by namespace or partition.
+    pub(crate) fn by_site(&self) -> BTreeMap<String, Vec<Event>> {
+        let sites = self.sites.borrow();
+        let mut all = BTreeMap::<String, Vec<Event>>::new();
+        for event in self.events.borrow().iter() {
+            let Some(who) = event.who else { continue };
+            let site = sites.get(&who).map_or("default", String::as_str);
+            all.entry(site.to_owned()).or_default().push(event.clone());
+        }
+        all
+    }
+
+    pub(crate) fn add_backup(&self, backup: Backup) {
+        self.backups.borrow_mut().push(backup);
+    }
+
+    pub(crate) fn backups(&self) -> Vec<Backup> {
+        self.backups.borrow().clone()
     }
 
     fn push(&self, who: Option<Who>, what: What) {

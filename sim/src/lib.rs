@@ -17,6 +17,7 @@ mod drills;
 pub mod faults;
 pub mod history;
 pub mod interpose;
+mod operator;
 mod plan;
 mod probe;
 mod run;

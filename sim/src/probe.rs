@@ -250,8 +250,9 @@ impl Probe for Points {
     }
 }
 
-/// `…/n2/3` is the third life of the second node.
-fn origin(data_dir: &std::path::Path) -> Option<Origin> {
+/// `…/n2/3` is the third life of the second node, and `…/n2/3/shards/1` one of its data shards.
+fn origin(dir: &std::path::Path) -> Option<Origin> {
+    let data_dir = dir.parent().filter(|it| it.ends_with("shards")).map_or(Some(dir), |it| it.parent())?;
     let life = data_dir.file_name()?.to_str()?.parse().ok()?;
     let node: usize = data_dir.parent()?.file_name()?.to_str()?.strip_prefix('n')?.parse().ok()?;
     Some(Origin { node: node.checked_sub(1)?, life })
@@ -265,6 +266,7 @@ mod tests {
     fn node_is_identified_from_its_data_path() {
         let read = |path: &str| origin(std::path::Path::new(path));
         assert_eq!(read("/x/n2/3"), Some(Origin { node: 1, life: 3 }));
+        assert_eq!(read("/x/n2/3/shards/7"), Some(Origin { node: 1, life: 3 }));
         assert_eq!(read("/x/n0/3"), None);
         assert_eq!(read("/x/y/3"), None);
     }

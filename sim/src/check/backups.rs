@@ -1,29 +1,49 @@
-//! Checks that each backup is readable and has the same state hash as the nodes had at the backup's log
-//! index. The `linearizability` module checks that this index is recent enough.
+//! Checks that each backup is readable and fresh, that each shard in it has the state hash that its replicas
+//! had at that log index, and that it cuts through no relay.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::log::CommittedLog;
+use super::relays::Relays;
 use super::report::Report;
-use crate::history::{Answer, Event, What};
+use crate::history::{Answer, Backup, Event, What};
 
 const CHECK: &str = "backup";
 
-/// Returns how many backups were judged.
-pub(super) fn check(events: &[Event], log: &CommittedLog, report: &mut Report) -> u64 {
-    let mut judged = 0;
+/// Reports the backups that could not be read.
+pub(super) fn check_readable(events: &[Event], report: &mut Report) {
     for event in events {
-        let problem = match &event.what {
-            What::Return(_, Answer::BackedUp { index, digest }) => {
-                let known =
-                    log.get(*index).map(|entry| entry.digest.is_none_or(|(known, _)| known == *digest));
-                (known != Some(true)).then(|| format!("a backup has not the rows of its entry {index}"))
-            }
-            What::Return(_, Answer::BadBackup(why)) => Some(why.clone()),
-            _ => continue,
-        };
-        judged += 1;
-        if let Some(what) = problem {
-            report.safety("P14", CHECK, event.at, what);
+        if let What::Return(_, Answer::BadBackup(why)) = &event.what {
+            report.safety("P14", CHECK, event.at, why.clone());
         }
     }
-    judged
+}
+
+/// Judges a complete backup against the logs, by shard.
+pub(super) fn check(
+    backup: &Backup,
+    logs: &BTreeMap<u32, &CommittedLog>,
+    relays: &Relays,
+    report: &mut Report,
+) {
+    for head in &backup.sections {
+        let (shard, index) = (head.shard, head.last.index);
+        let log = logs.get(&shard);
+        let entry = log.and_then(|log| log.get(index));
+        if !entry.is_some_and(|entry| entry.digest.is_none_or(|(known, _)| known == head.digest)) {
+            let what = format!("a backup has not the rows of entry {index} of shard {shard}");
+            report.safety("P14", CHECK, backup.ended, what);
+        }
+        let before = log.and_then(|log| log.last_at(backup.began.checked_sub(Duration::from_nanos(1))?));
+        if let Some(before) = before.filter(|before| index < *before) {
+            let what =
+                format!("a backup has shard {shard} at {index}, and {before} was applied before it began");
+            report.safety("P14", CHECK, backup.ended, what);
+        }
+    }
+    let cut = backup.sections.iter().map(|head| (head.shard, head.last.index)).collect();
+    if let Some(why) = relays.torn_by(&cut) {
+        report.safety("P14", CHECK, backup.ended, format!("a backup at {cut:?} is inconsistent: {why}"));
+    }
 }

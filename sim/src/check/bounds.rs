@@ -7,7 +7,7 @@ use quorate_simpoint::Component;
 
 use super::report::Report;
 use crate::probe::Held;
-use crate::world::World;
+use crate::world::{Hosted, World};
 
 const MEMORY: &str = "memory";
 const WORK: &str = "entry-work";
@@ -68,9 +68,8 @@ impl Bounds {
 }
 
 /// What nodes hold that is not on disk.
-pub(super) fn nodes(world: &World, report: &mut Report) {
-    for host in &world.nodes {
-        let Some(shard) = host.shard() else { continue };
+pub(super) fn nodes(world: &World, replicas: &[Hosted], report: &mut Report) {
+    for Hosted { host, shard, .. } in replicas {
         let quotas =
             [("log", shard.replica.log().quota(), LOG), ("overlays", shard.state().quota(), OVERLAYS)];
         for (name, quota, bound) in quotas {

@@ -9,7 +9,7 @@ use quorate_machine::store::Read;
 use super::log::{CommittedLog, hex};
 use super::replay::Replay;
 use super::report::Report;
-use crate::world::World;
+use crate::world::Hosted;
 
 const CHECK: &str = "B12-convergence";
 
@@ -22,11 +22,15 @@ struct Arrived {
 }
 
 /// Compares the running nodes with each other and with the replay. Returns how many rows were compared.
-pub(super) fn check(world: &World, log: &CommittedLog, replay: &Replay, report: &mut Report) -> u64 {
-    let at = world.elapsed();
+pub(super) fn check(
+    replicas: &[Hosted],
+    log: &CommittedLog,
+    replay: &Replay,
+    at: Duration,
+    report: &mut Report,
+) -> u64 {
     let (mut arrived, mut rows) = (Vec::new(), 0);
-    for (node, host) in world.nodes.iter().enumerate() {
-        let Some(shard) = host.shard() else { continue };
+    for &Hosted { node, ref shard, .. } in replicas {
         let state = shard.state().read();
         let applied = state.applied().last.map(|id| id.index);
         arrived.push(Arrived { node, applied, membership: state.applied().membership.to_vec() });

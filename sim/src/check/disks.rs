@@ -8,10 +8,8 @@
 
 use std::time::Duration;
 
-use quorate_storage::FreeSpace;
-
 use super::report::Report;
-use crate::world::{NodeHost, World};
+use crate::world::{Hosted, World, leading};
 
 /// Looked at once in so many ticks.
 const EVERY: u64 = 20;
@@ -65,45 +63,51 @@ pub(super) struct Disks {
 }
 
 impl Disks {
-    /// Looks at the leader.
-    pub(super) fn tick(&mut self, world: &World, report: &mut Report) {
+    /// Looks at the leader of a group.
+    pub(super) fn tick(&mut self, world: &World, replicas: &[Hosted], report: &mut Report) {
         self.ticks += 1;
         if !self.ticks.is_multiple_of(EVERY) {
             return;
         }
-        let Some(node) = crate::faults::leader(world) else {
+        let Some(leader) = leading(replicas) else {
             *self = Self { ticks: self.ticks, ..Self::default() };
             return;
         };
-        let host = &world.nodes[node];
-        let Some(shard) = host.shard() else { return };
+        let &Hosted { node, ref host, ref shard } = leader;
         let lead = Lead { node, term: shard.leadership.borrow().term, life: host.lives() };
         let heartbeat = Duration::from_millis(host.raft().heartbeat_ms);
         let calm = world.net.lets_nodes_talk(heartbeat) && world.nodes.iter().all(|node| node.is_running());
         let now = world.elapsed();
-        let is_so = calm && in_need(host) && world.nodes.iter().any(|other| could_lead(other, host));
+        let is_so = calm && in_need(leader) && replicas.iter().any(|other| could_lead(other, leader));
         let lasts = self.stays.lasts(is_so, lead, now);
         let patience =
-            HAND_OVER_MAX + if is_short(host) { Duration::ZERO } else { host.raft().log_stall_after };
+            HAND_OVER_MAX + if is_short(leader) { Duration::ZERO } else { host.raft().log_stall_after };
         if lasts > patience {
             let what = format!("{} leads for {lasts:?} although its disk is full or stalled", host.name());
             report.liveness("P8", "leader-in-need", now, what);
         }
-        let full = world.nodes.iter().filter(|node| is_short(node)).count();
-        let is_so = calm && full > world.nodes.len() / 2 && shard.replica.refusal().borrow().is_none();
-        let lasts = self.admits.lasts(is_so && !in_need(host), lead, now);
+        let full = replicas.iter().filter(|it| is_short(it) && is_voter(it, leader)).count();
+        let voters = shard.replica.membership().target().len();
+        let is_so = calm && full > voters / 2 && shard.replica.refusal().borrow().is_none();
+        let lasts = self.admits.lasts(is_so && !in_need(leader), lead, now);
         if lasts > REFUSE_MAX {
             let what =
                 format!("{} takes new bytes though {full} disks have been full for {lasts:?}", host.name());
             report.safety("P11", "room-of-a-majority", now, what);
         }
-        self.look_at_the_log(world, lead, calm, report);
+        self.look_at_the_log(leader, lead, calm, now, report);
     }
 
     /// What is of no use to anybody but a follower that does not keep up goes sooner or later.
-    fn look_at_the_log(&mut self, world: &World, lead: Lead, calm: bool, report: &mut Report) {
-        let host = &world.nodes[lead.node];
-        let Some(shard) = host.shard() else { return };
+    fn look_at_the_log(
+        &mut self,
+        leader: &Hosted,
+        lead: Lead,
+        calm: bool,
+        now: Duration,
+        report: &mut Report,
+    ) {
+        let Hosted { host, shard, .. } = leader;
         let (log, state) = (shard.replica.log(), shard.state());
         let bound = host.raft().log_bytes_max;
         let purged = log.purged().map(|id| id.index);
@@ -115,44 +119,38 @@ impl Disks {
         let useless = log.index_leaving(log.bytes() - over).map_or(0, |id| id.index);
         let needed = state.needed_from().min(state.flushed().map_or(0, |id| id.index));
         let is_so = calm && host.is_at_ease() && stands && over > 0 && useless > 0 && useless < needed;
-        let lasts = self.held.lasts(is_so, lead, world.elapsed());
+        let lasts = self.held.lasts(is_so, lead, now);
         if lasts > HELD_MAX {
             let what = format!(
                 "the log of {} has {} bytes, {over} of them for nobody, and has not been purged for {lasts:?}",
                 host.name(),
                 log.bytes()
             );
-            report.liveness("P12", "log-held", world.elapsed(), what);
+            report.liveness("P12", "log-held", now, what);
         }
     }
 }
 
-/// The room of a node that runs, where that is tightest.
-fn room(host: &NodeHost) -> Option<FreeSpace> {
-    host.shard().map(|shard| shard.replica.log().room().tighter(shard.state().room()))
-}
-
-/// Whether a node has less than its reserve.
-fn is_short(host: &NodeHost) -> bool {
-    room(host).is_some_and(|room| room.waiting || room.free_bytes < room.reserve_bytes)
+/// Whether a replica has less than its reserve.
+fn is_short(replica: &Hosted) -> bool {
+    let room = replica.shard.replica.log().room().tighter(replica.shard.state().room());
+    room.waiting || room.free_bytes < room.reserve_bytes
 }
 
 /// Whether another had better lead.
-fn in_need(host: &NodeHost) -> bool {
-    let stalls =
-        || host.shard().is_some_and(|shard| shard.replica.log().durable() < shard.replica.log().last());
-    is_short(host) || host.is_log_stalled() && stalls()
+fn in_need(leader: &Hosted) -> bool {
+    let log = leader.shard.replica.log();
+    is_short(leader) || leader.host.is_log_stalled() && log.durable() < log.last()
 }
 
-/// Whether a node could take over from that leader. One that is short of room would be in need itself.
-fn could_lead(other: &NodeHost, leader: &NodeHost) -> bool {
-    let last = |host: &NodeHost| host.shard().map_or(0, |shard| shard.replica.last_index());
-    let is_voter = |shard: quorate_node::shards::Shard| {
-        let membership = shard.replica.membership();
-        membership.members.iter().any(|m| m.peer.name == other.name() && membership.is_voter(m.id))
-    };
-    let is_well = other.is_at_ease() && !is_short(other);
-    is_well && last(other) + LAG_ENTRIES_MAX > last(leader) && leader.shard().is_some_and(is_voter)
+fn is_voter(replica: &Hosted, leader: &Hosted) -> bool {
+    leader.shard.replica.membership().is_voter(replica.shard.replica.node_id())
+}
+
+/// Whether a replica could take over from that leader. One that is short of room would be in need itself.
+fn could_lead(other: &Hosted, leader: &Hosted) -> bool {
+    let is_close = other.shard.replica.last_index() + LAG_ENTRIES_MAX > leader.shard.replica.last_index();
+    other.host.is_at_ease() && !is_short(other) && is_close && is_voter(other, leader)
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::report::Report;
 use crate::history::{Answer, Call, Event, What};
-use crate::world::World;
+use crate::world::{Hosted, World};
 
 const CHECK: &str = "reserve";
 /// How long a shortage may last before the leader must refuse: its next look at the disks (every 250 ms), and
@@ -22,10 +22,9 @@ pub(super) struct Shortages {
 
 impl Shortages {
     /// Looks at every node that runs.
-    pub(super) fn tick(&mut self, world: &World) {
-        let shards: Vec<_> = world.nodes.iter().filter_map(|node| node.shard()).collect();
+    pub(super) fn tick(&mut self, world: &World, replicas: &[Hosted]) {
         let is_short = |room: quorate_storage::FreeSpace| room.free_bytes < room.reserve_bytes;
-        let all = !shards.is_empty() && shards.iter().all(|shard| is_short(shard.replica.log().room()));
+        let all = !replicas.is_empty() && replicas.iter().all(|it| is_short(it.shard.replica.log().room()));
         match (all, self.since) {
             (true, None) => self.since = Some(world.elapsed()),
             (false, Some(since)) => {

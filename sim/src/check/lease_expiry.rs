@@ -109,7 +109,7 @@ mod tests {
         }
         story.events.last_mut().expect("it was delivered").at = at(3 + after_ms);
         let mut report = Report::default();
-        let judged = check(&Past::of(&story.events), &written.log, &replay.facts, &mut report);
+        let judged = check(&Past::of(&story.events), &written.log, &replay.facts["default"], &mut report);
         (judged, report.violations().iter().map(ToString::to_string).collect())
     }
 

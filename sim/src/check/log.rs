@@ -84,6 +84,11 @@ impl CommittedLog {
         }
     }
 
+    /// A node has a new replica, which starts again.
+    pub(super) fn forget(&mut self, node: usize) {
+        self.last.remove(&node);
+    }
+
     /// Within a life a node applies one entry after another; a snapshot may take it further.
     fn follow(&mut self, node: Node, at: Duration, index: u64, report: &mut Report) {
         let slot = self.last.entry(node.id).or_insert((node.life, None));

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_machine::command::{Batch, CreateQueue, Op, Publish, Settings, Settle, Transact};
+use quorate_machine::command::{Batch, Cargo, CreateQueue, Op, Publish, Settings, Settle, Transact};
 use quorate_machine::effect::Effect;
 use quorate_machine::message::Message;
 use quorate_machine::reply::{Outcome, Refusal, Reply};
-use quorate_machine::work::Step;
 use quorate_model::naive::{self, Naive};
-use quorate_model::namespaces::parts;
+use quorate_model::namespaces::{parts, path, stored};
 
 use super::queue_copy::Copied;
 use super::scheduled::Scheduled;
+use crate::history::is_followed;
 
 /// One message of a publish command.
 #[derive(Debug, Clone, PartialEq)]
@@ -93,6 +93,8 @@ pub(super) type Listing = BTreeMap<String, (Option<Settings>, u64)>;
 /// Effects of committed entries, indexed by the identifiers that clients know.
 #[derive(Debug, Default)]
 pub(super) struct Facts {
+    /// The namespace or partition that they are about.
+    pub(super) namespace: String,
     /// By the number in the body.
     pub(super) publishes: BTreeMap<u64, Vec<Published>>,
     /// By the number in the key that it writes.
@@ -113,24 +115,26 @@ pub(super) struct Facts {
     /// What schedules have published.
     pub(super) scheduled: Scheduled,
     pub(super) copied: Copied,
-    /// What entries got done of what was due, by their index.
-    steps: BTreeMap<u64, Vec<Step>>,
     producers: BTreeMap<u64, String>,
     consumers: BTreeMap<u64, String>,
     queues: BTreeMap<u64, String>,
 }
 
 impl Facts {
-    /// What an entry got done of what was due.
-    pub(super) fn steps(&self, index: u64) -> &[Step] {
-        self.steps.get(&index).map_or(&[], Vec::as_slice)
+    pub(super) fn of(namespace: &str) -> Self {
+        Self { namespace: namespace.to_owned(), ..Self::default() }
     }
 
-    /// Takes note of what an entry got done of what was due.
-    pub(super) fn add_steps(&mut self, index: u64, steps: Vec<Step>) {
-        if !steps.is_empty() {
-            self.steps.insert(index, steps);
-        }
+    /// Whether a command may concern this namespace. Sessions name theirs only when they begin.
+    fn concerns(&self, op: &Op) -> bool {
+        let namespace = match op {
+            Op::OpenProducer(command) => Some(command.namespace.as_str()),
+            Op::Publish(command) => Some(command.namespace.as_str()),
+            Op::Attach(command) => Some(command.namespace.as_str()),
+            Op::Transact(command) => Some(command.namespace.as_str()),
+            other => other.defines().map(|(namespace, _)| namespace),
+        };
+        namespace.is_none_or(|namespace| stored(namespace) == self.namespace)
     }
 
     /// Takes up an entry that the model has just applied with these answers.
@@ -140,37 +144,33 @@ impl Facts {
             if let Some(op) = command
                 .op
                 .as_ref()
+                .filter(|op| self.concerns(op))
                 .filter(|_| !matches!(outcome, Err(Refusal::AccessChanged | Refusal::Postponed)))
             {
                 self.command(index, op, outcome, naive);
             }
         }
-        for (name, queue) in &naive.queues {
-            self.queues.entry(queue.id).or_insert_with(|| name.clone());
+        let namespace = self.namespace.clone();
+        let own = naive.queues.iter().filter(|(path, _)| parts(path).0 == namespace);
+        for (path, queue) in own.clone() {
+            self.queues.entry(queue.id).or_insert_with(|| parts(path).1.to_owned());
         }
         self.leased(index, naive);
-        let changes = |op: &Op| {
-            matches!(
-                op,
-                Op::CreateQueue(_)
-                    | Op::DeleteQueue(_)
-                    | Op::DeclareQueue(_)
-                    | Op::CreateSub(_)
-                    | Op::UpdateSub(_)
-                    | Op::DeleteSub(_)
-            )
+        let changes = |op: &Op| match op {
+            Op::Relay(relay) => relay.cargo() == Cargo::Definitions,
+            other => other.defines().is_some(),
         };
         // Queues also end with their lifetime.
-        let has_ended = |(_, last): &(u64, Listing)| last.keys().any(|name| !naive.queues.contains_key(name));
+        let is_gone = |name: &String| !naive.queues.contains_key(&path(&namespace, name));
+        let has_ended = |(_, last): &(u64, Listing)| last.keys().any(is_gone);
         if self.listings.last().is_some_and(has_ended)
             || entry.commands.iter().filter_map(|command| command.op.as_ref()).any(changes)
         {
-            let row = |(name, queue): (&String, &quorate_model::naive::Queue)| {
+            let row = |(path, queue): (&String, &quorate_model::naive::Queue)| {
                 let settings = queue.subs.get("default").map(|sub| sub.settings);
-                (name.clone(), (settings, queue.created_at_ms))
+                (parts(path).1.to_owned(), (settings, queue.created_at_ms))
             };
-            let is_listed = |(path, _): &(&String, &quorate_model::naive::Queue)| parts(path).0 == "default";
-            self.listings.push((index, naive.queues.iter().filter(is_listed).map(row).collect()));
+            self.listings.push((index, own.map(row).collect()));
         }
     }
 
@@ -195,7 +195,9 @@ impl Facts {
                     self.closes.entry(session.clone()).or_default().push(done());
                 }
             }
-            Op::Publish(command) => self.publish(index, command, outcome, naive),
+            Op::Publish(command) if is_followed(&command.queue) => {
+                self.publish(index, command, outcome, naive)
+            }
             Op::Attach(command) => {
                 if let Ok(Reply::Attached(attached)) = outcome {
                     self.consumers.insert(attached.consumer, command.queue.clone());
@@ -218,7 +220,8 @@ impl Facts {
             | Op::RecordAudit(_)
             | Op::RaiseVersion(_) => {}
             // The replay against the model checks these.
-            Op::UpdateQueue(_)
+            Op::Publish(_)
+            | Op::UpdateQueue(_)
             | Op::Purge(_)
             | Op::CreateSub(_)
             | Op::UpdateSub(_)
@@ -234,7 +237,7 @@ impl Facts {
             | Op::RemoveExchange(_)
             | Op::SetSubOptions(_)
             | Op::Bind(_) => {}
-            // Only drills have partitions; a backup also proposes an empty trim.
+            // The check of relays follows these.
             Op::PartitionQueue(_) | Op::Relay(_) | Op::TrimRelayed(_) => {}
             // Only a drill has Kafka clients.
             Op::CreateLog(_) | Op::UpdateLog(_) | Op::Append(_) | Op::Mark(_) | Op::TrimLog(_) => {}
@@ -260,7 +263,7 @@ impl Facts {
 
     fn publish(&mut self, index: u64, command: &Publish, outcome: &Outcome, naive: &Naive) {
         let session = self.producers.get(&command.producer).cloned();
-        let stored = naive.queues.get(&command.queue);
+        let stored = naive.queues.get(&path(&self.namespace, &command.queue));
         let mut positions = match outcome {
             Ok(Reply::Published { positions, .. }) => positions
                 .iter()
@@ -328,7 +331,8 @@ impl Facts {
         for effect in &naive.effects {
             let Effect::Assigned { consumer, lease } = effect else { continue };
             let Some(name) = self.queues.get(&lease.queue) else { continue };
-            let queue = naive.queues.get(name).filter(|queue| queue.id == lease.queue);
+            let queue =
+                naive.queues.get(&path(&self.namespace, name)).filter(|queue| queue.id == lease.queue);
             let (position, attempt) = (lease.first_position, lease.attempt);
             let message = queue.and_then(|queue| queue.find(position));
             let body = message.and_then(|message| body(&message.bytes)).map(|(number, _)| number);

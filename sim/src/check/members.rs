@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::log::hex;
 use super::report::Report;
-use crate::world::World;
+use crate::world::{Hosted, World};
 
 const CHECK: &str = "one-id-one-directory";
 /// Looked at once in so many ticks.
@@ -22,12 +22,12 @@ pub(super) struct Ids {
 
 impl Ids {
     /// Looks at the members that every running node knows of.
-    pub(super) fn tick(&mut self, world: &World, report: &mut Report) {
+    pub(super) fn tick(&mut self, world: &World, replicas: &[Hosted], report: &mut Report) {
         self.ticks += 1;
         if !self.ticks.is_multiple_of(EVERY) {
             return;
         }
-        for shard in world.nodes.iter().filter_map(|node| node.shard()) {
+        for Hosted { shard, .. } in replicas {
             let membership = shard.replica.membership();
             // What only a leader that was lost had in mind counts for nothing.
             for member in membership.members.iter().filter(|_| membership.committed) {

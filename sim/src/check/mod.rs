@@ -7,45 +7,55 @@
 //! Other checks monitor running nodes (`state`, `members`, `disks`, `stalled_leader`), compare their final
 //! states (`convergence`), or scan the log for invalid commands and duplicate messages (`validate`,
 //! `scheduled`, `queue_copy`).
+//!
+//! All of these run for each shard. `relays` and `catalogue` check what goes between shards.
 
 mod backups;
 mod blackbox;
 mod bounds;
+mod catalogue;
 mod convergence;
 mod coverage;
 mod disks;
 #[cfg(test)]
 mod fixtures;
 mod free_space;
+mod groups;
 mod history_index;
 mod lease_expiry;
 mod linearizability;
 mod log;
 mod log_effects;
+mod look_back;
 mod members;
 mod memory;
 mod permissions;
 mod queue_copy;
+mod relays;
 mod replay;
 mod report;
 mod scheduled;
+mod shard;
 mod stalled_leader;
 mod state;
 mod validate;
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_simpoint::{Applied, Component};
 
 pub(crate) use bounds::Bounds;
+pub(crate) use catalogue::Invariants;
 pub(crate) use coverage::{Judged, is_little};
 
 use crate::history::History;
 use crate::probe::Held;
 use crate::summary::Counts;
 use crate::violation::Violation;
-use crate::world::World;
+use crate::world::{Hosted, World};
+use groups::Group;
 
 /// How much was checked.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -68,16 +78,22 @@ pub(crate) struct CheckStats {
     pub(crate) violations: u64,
 }
 
+/// Definitions are compared once in so many ticks.
+const DEFINITIONS_EVERY: u128 = 50;
+
 /// All checks of one run.
+#[derive(Default)]
 pub(crate) struct Checker {
     history: Rc<History>,
-    log: log::CommittedLog,
-    replay: replay::Replay,
-    watch: state::Watch,
-    ids: members::Ids,
+    replicas: groups::Groups,
+    groups: BTreeMap<Group, shard::Applying>,
+    /// The shards that have lost data, by id.
+    forked: BTreeMap<u32, shard::Forked>,
+    monitors: BTreeMap<Group, shard::Monitors>,
+    relays: relays::Relays,
+    /// Set while the cluster has data shards and none is being recovered.
+    pub(crate) catalogue: Option<Invariants>,
     shortages: free_space::Shortages,
-    standing: stalled_leader::StalledLeader,
-    disks: disks::Disks,
     report: report::Report,
     witnessed: linearizability::Checked,
     finished: bool,
@@ -88,47 +104,97 @@ pub(crate) struct Checker {
     rows_most: u64,
 }
 
+/// The running replicas of each group.
+fn by_group(replicas: Vec<Hosted>) -> BTreeMap<Group, Vec<Hosted>> {
+    let mut groups = BTreeMap::<Group, Vec<Hosted>>::new();
+    replicas
+        .into_iter()
+        .for_each(|replica| groups.entry(Group::of(&replica.shard)).or_default().push(replica));
+    groups
+}
+
 impl Checker {
     /// For a run that has not begun.
     pub(crate) fn new(history: Rc<History>) -> Self {
-        Checker {
-            history,
-            log: log::CommittedLog::default(),
-            replay: replay::Replay::default(),
-            watch: state::Watch::default(),
-            ids: members::Ids::default(),
-            shortages: free_space::Shortages::default(),
-            standing: stalled_leader::StalledLeader::default(),
-            disks: disks::Disks::default(),
-            report: report::Report::default(),
-            witnessed: linearizability::Checked::default(),
-            finished: false,
-            by_check: Counts::new(),
-            held: Counts::new(),
-            rows_most: 0,
-            rows: 0,
-        }
+        Checker { history, ..Self::default() }
     }
 
     /// A node, in one of its lives, applied an entry. Called from inside the node: nothing here runs the
     /// machine.
     pub(crate) fn applied(&mut self, node: usize, life: u32, at: Duration, applied: &Applied<'_>) {
+        let node = log::Node { id: node, life };
+        self.report.shard = applied.shard;
         bounds::entry(applied.index, applied.rows, at, &mut self.report);
         self.rows_most = self.rows_most.max(applied.rows);
-        self.log.applied(log::Node { id: node, life }, at, applied, &mut self.report);
+        if let Some(forked) = self.forked.get_mut(&applied.shard) {
+            return forked.applied(node, at, applied, &mut self.report);
+        }
+        let Some((group, is_new)) = self.replicas.find(node, applied) else { return };
+        let log = &mut self.groups.entry(group).or_default().log;
+        if is_new {
+            log.forget(node.id);
+        }
+        log.applied(node, at, applied, &mut self.report);
     }
 
     /// After every tick of the world.
     pub(crate) fn tick(&mut self, world: &World) {
-        self.replay.advance(&self.log, &mut self.report);
-        self.watch.tick(world, &mut self.report);
-        self.ids.tick(world, &mut self.report);
+        let at = world.elapsed();
+        self.replay(at);
+        let replicas = world.replicas();
         let proposed_most = self.held.get(Component::Proposed.name()).copied().unwrap_or(0);
-        memory::tick(world, proposed_most, &mut self.report);
-        self.shortages.tick(world);
-        self.standing.tick(world, &mut self.report);
-        self.disks.tick(world, &mut self.report);
-        bounds::nodes(world, &mut self.report);
+        memory::tick(world, &replicas, proposed_most, &mut self.report);
+        self.shortages.tick(world, &replicas);
+        bounds::nodes(world, &replicas, &mut self.report);
+        if let Some(Err(what)) = self.catalogue.as_mut().map(|catalogue| catalogue.look(world)) {
+            self.report.safety("P10", "catalogue", at, what);
+        }
+        let running = by_group(replicas);
+        for group in running.keys() {
+            self.monitors.entry(*group).or_default();
+        }
+        for (group, monitors) in &mut self.monitors {
+            self.report.shard = group.shard;
+            monitors.tick(world, running.get(group).map_or(&[], Vec::as_slice), &mut self.report);
+        }
+        self.report.shard = 0;
+    }
+
+    /// Lets the models follow what is new in all logs.
+    fn replay(&mut self, at: Duration) {
+        let mut movements = Vec::new();
+        for (&Group { shard, .. }, group) in &mut self.groups {
+            self.report.shard = shard;
+            group.replay.shard = shard;
+            group.replay.advance(&group.log, &mut self.report);
+            movements.extend(
+                group.replay.movements.drain(..).map(|(index, it)| (relays::Place { shard, index }, it)),
+            );
+        }
+        self.report.shard = 0;
+        self.relays.add(movements, at, &mut self.report);
+        if at.as_millis().is_multiple_of(DEFINITIONS_EVERY) {
+            let followed = self.groups.values().filter(|group| group.lost_at.is_none());
+            let models = Vec::from_iter(followed.map(|group| &group.replay.naive));
+            let compared = relays::same_definitions(&models, at, &mut self.report);
+            self.count("same-definition", compared);
+        }
+    }
+
+    /// An operator gives up entries of a shard, none of whose replicas runs.
+    pub(crate) fn lose(&mut self, shard: u32, at: Duration) {
+        self.replay(at);
+        self.forked.entry(shard).or_default();
+        self.catalogue = None;
+        for (_, group) in self.groups.iter_mut().filter(|(group, _)| group.shard == shard) {
+            group.lost_at = Some(at);
+            group.replay.facts.keys().for_each(|namespace| self.relays.lose(namespace));
+        }
+    }
+
+    /// Adds to what a check has looked at.
+    pub(crate) fn count(&mut self, check: &str, count: u64) {
+        *self.by_check.entry(check.to_owned()).or_default() += count;
     }
 
     /// A component of a host was seen to hold this.
@@ -142,40 +208,36 @@ impl Checker {
     ) {
         let most = self.held.entry(component.name().to_owned()).or_default();
         *most = held.most.max(*most);
+        self.report.shard = 0;
         bounds.check(name, component, held, at, &mut self.report);
     }
 
     /// After the faults are healed and the queues drained: looks at the whole run.
     pub(crate) fn finish(&mut self, world: &World) {
         self.tick(world);
-        validate::check(&self.log, &mut self.report);
-        permissions::check(&self.log, &mut self.report);
-        let scheduled = self.replay.facts.scheduled.check(world.elapsed(), &mut self.report);
-        self.by_check.insert("scheduled-once".to_owned(), scheduled);
-        let copied = self.replay.facts.copied.check(world.elapsed(), &mut self.report);
-        self.by_check.insert("copied-once".to_owned(), copied);
-        self.rows = convergence::check(world, &self.log, &self.replay, &mut self.report);
+        let at = world.elapsed();
+        let running = by_group(world.replicas());
+        let mut scheduled = 0;
+        let mut copied = 0;
+        for (id, group) in &self.groups {
+            let report = &mut self.report;
+            report.shard = id.shard;
+            validate::check(&group.log, report);
+            permissions::check(&group.log, report);
+            for facts in group.replay.facts.values() {
+                scheduled += facts.scheduled.check(at, report);
+                copied += facts.copied.check(at, report);
+            }
+            if let Some(replicas) = running.get(id).filter(|_| group.lost_at.is_none()) {
+                self.rows += convergence::check(replicas, &group.log, &group.replay, at, report);
+            }
+        }
+        self.report.shard = 0;
+        self.count("scheduled-once", scheduled);
+        self.count("copied-once", copied);
+        self.count("relayed-once", self.relays.taken);
         self.look_back();
         self.finished = true;
-    }
-
-    fn look_back(&mut self) {
-        let history = Rc::clone(&self.history);
-        history.look(|events| {
-            let past = history_index::Past::of(events);
-            if self.replay.is_complete(&self.log) {
-                let (asked, checked) =
-                    linearizability::check(&past, &self.log, &self.replay.facts, &mut self.report);
-                self.witnessed = checked;
-                linearizability::compare_reads(&self.log, &self.replay.facts, asked, &mut self.report);
-                let handed = lease_expiry::check(&past, &self.log, &self.replay.facts, &mut self.report);
-                self.by_check.insert("handed-over".to_owned(), handed);
-            }
-            self.by_check.insert("backup".to_owned(), backups::check(events, &self.log, &mut self.report));
-            blackbox::check(&past, &mut self.report);
-            self.shortages.check(events, &mut self.report);
-            self.by_check.append(&mut coverage::by_check(&past));
-        });
     }
 
     /// What was found so far, the first of each check.
@@ -185,14 +247,17 @@ impl Checker {
 
     /// How much was checked so far.
     pub(crate) fn stats(&self) -> CheckStats {
+        let groups = || self.groups.values();
+        let watches = || self.monitors.values().map(|monitors| &monitors.watch);
+        let left = groups().find(|group| !group.replay.is_complete(&group.log));
         let judged = Judged {
             finished: self.finished,
-            left: (!self.replay.is_complete(&self.log)).then(|| self.replay.left_at()),
-            entries: self.replay.entries,
+            left: left.map(|group| group.replay.left_at()),
+            entries: groups().map(|group| group.replay.entries).sum(),
             writes: self.witnessed.writes,
             reads: self.witnessed.reads,
             deliveries: self.witnessed.deliveries,
-            scans: self.replay.scans + self.watch.scans,
+            scans: groups().map(|group| group.replay.scans).chain(watches().map(|watch| watch.scans)).sum(),
             rows: self.rows,
             by_check: self.by_check.clone(),
         };
@@ -200,10 +265,10 @@ impl Checker {
             judged,
             held: self.held.clone(),
             rows_most: self.rows_most,
-            upgraded: self.replay.versions.len() > 1,
-            applied: self.log.applied,
-            jumps: self.log.jumps,
-            unreadable: self.watch.unreadable,
+            upgraded: groups().any(|group| group.replay.versions.len() > 1),
+            applied: groups().map(|group| group.log.applied).sum(),
+            jumps: groups().map(|group| group.log.jumps).sum(),
+            unreadable: watches().map(|watch| watch.unreadable).sum(),
             violations: self.report.found(),
         }
     }
@@ -241,7 +306,7 @@ mod tests {
         assert_eq!(checker.violations(), []);
         told(&mut checker, 1, 1, [2; 16]);
 
-        checker.replay.advance(&checker.log, &mut checker.report);
+        checker.replay(Duration::ZERO);
         let who = Who { client: 0, life: 1, actor: 0 };
         let call = Call::Publish { session: "s".into(), queue: "q".into(), body: 1, bytes: 16 };
         let op = history.invoke(who, call);

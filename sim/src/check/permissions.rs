@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_machine::command::{Caller, Grant, Op, Permission, PutUser, User};
+use quorate_machine::command::{Caller, Grant, Op, Permission, PutUser, User, UserCopy};
 use quorate_machine::versions;
 
 use super::log::CommittedLog;
@@ -17,6 +17,8 @@ const CHECK: &str = "permitted";
 struct Users {
     all: BTreeMap<String, (u64, u64, User)>,
     last_id: u64,
+    /// In a data shard: every version of a user that it has copied, by id and revision.
+    copies: BTreeMap<(u64, u64), (String, User)>,
 }
 
 /// Looks at every command of the log. Returns how many were some user's.
@@ -42,8 +44,10 @@ pub(super) fn check(log: &CommittedLog, report: &mut Report) -> u64 {
                     }
                 }
             }
-            if let Op::PutUser(command) = op {
-                users.put(command);
+            match op {
+                Op::PutUser(command) => users.put(command),
+                Op::SyncCatalogue(command) => users.copy(command.users),
+                _ => {}
             }
         }
     }
@@ -63,9 +67,16 @@ impl Users {
             Some(Caller { user: 0, .. }) if self.all.is_empty() => Asks::Anybody,
             Some(Caller { user, revision }) => {
                 let found = self.all.iter().find(|(_, known)| (known.0, known.1) == (user, revision));
-                found.map_or(Asks::Nobody, |(name, (_, _, user))| Asks::Somebody(name, user))
+                let copy = || self.copies.get(&(user, revision)).map(|(name, user)| (name, user));
+                let found = found.map(|(name, (_, _, user))| (name, user)).or_else(copy);
+                found.map_or(Asks::Nobody, |(name, user)| Asks::Somebody(name, user))
             }
         }
+    }
+
+    fn copy(&mut self, users: Vec<UserCopy>) {
+        let copies = users.into_iter().filter_map(|it| Some(((it.id, it.revision), (it.name, it.user?))));
+        self.copies.extend(copies);
     }
 
     fn put(&mut self, command: PutUser) {
@@ -121,7 +132,7 @@ fn may(user: &User, op: &Op) -> bool {
 }
 
 fn is_there(grant: &Grant, namespace: &str) -> bool {
-    let namespace = if namespace.is_empty() { "default" } else { namespace };
+    let namespace = quorate_model::partitions::plain(namespace);
     ["*", namespace].contains(&grant.namespace.as_str())
 }
 

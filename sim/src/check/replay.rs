@@ -1,14 +1,19 @@
 //! Replays the committed log through both the real state machine and a simple reference model of it. The two
 //! must return the same results, and the state hashes that the nodes reported must match the replay.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_machine::command::Batch;
 use quorate_machine::limits::{ENTRY_ROWS, ENTRY_WEIGHT};
+use quorate_machine::reply::Outcome;
 use quorate_machine::versions;
 use quorate_machine::{MemoryStore, apply_as, check, read};
 use quorate_model::compare;
+use quorate_model::hints::Hints;
 use quorate_model::naive::Naive;
+use quorate_model::partitions::Movement;
 
 use super::log::{CommittedLog, hex};
 use super::log_effects::Facts;
@@ -27,9 +32,15 @@ const ROWS_PER_ENTRY: u64 = 256;
 /// The in-memory state machine and the reference model that replay the log.
 #[derive(Default)]
 pub(super) struct Replay {
+    pub(super) shard: u32,
     store: MemoryStore,
-    naive: Naive,
-    pub(super) facts: Facts,
+    pub(super) naive: Naive,
+    /// By namespace or partition.
+    pub(super) facts: BTreeMap<String, Facts>,
+    /// What the model needs to follow an entry again, by its index.
+    pub(super) hints: BTreeMap<u64, Hints>,
+    /// What went between partitions since this was last emptied, with the index of each entry.
+    pub(super) movements: Vec<(u64, Movement)>,
     /// Where to go on.
     next: Option<u64>,
     unchecked: u64,
@@ -115,7 +126,8 @@ impl Replay {
             return;
         }
         self.naive.entry_rows = Some(quorate_simpoint::entry_rows(ENTRY_ROWS));
-        let answers = self.naive.follow(&batch, &applied.steps);
+        let hints = Hints::of(&applied);
+        let answers = self.naive.follow_with(&batch, &hints);
         // What is being swept is due at once, however many ticks it takes.
         let same = compare::answers(&applied, &answers, &self.naive)
             .and_then(|()| compare::note_sweeps(&self.store, &mut self.naive))
@@ -125,8 +137,21 @@ impl Replay {
             self.left = true;
             return report.safety("P10", MODEL, at, format!("entry {index}: {problem}"));
         }
-        self.facts.add(index, &batch, &answers, &self.naive);
-        self.facts.add_steps(index, applied.steps);
+        self.movements.extend(self.naive.transit.movements.drain(..).map(|movement| (index, movement)));
+        if hints != Hints::default() {
+            self.hints.insert(index, hints);
+        }
+        self.add_facts(index, &batch, &answers);
+    }
+
+    fn add_facts(&mut self, index: u64, batch: &Batch, answers: &[Outcome]) {
+        let default = (self.shard == 0).then_some("default");
+        for name in self.naive.spaces.keys().map(String::as_str).chain(default) {
+            if !self.facts.contains_key(name) {
+                self.facts.insert(name.to_owned(), Facts::of(name));
+            }
+        }
+        self.facts.values_mut().for_each(|facts| facts.add(index, batch, answers, &self.naive));
     }
 
     /// The index after the last that was carried out.
@@ -187,7 +212,7 @@ mod tests {
         let (mut written, mut replay) = (written(), Replay::default());
         assert_eq!(found(&mut written, &mut replay), Vec::<&str>::new());
         assert!(replay.is_complete(&written.log) && *replay.store() == written.store);
-        assert_eq!((replay.entries, replay.scans, replay.facts.listings.len()), (2, 1, 2));
+        assert_eq!((replay.entries, replay.scans, replay.facts["default"].listings.len()), (2, 1, 2));
     }
 
     #[test]

@@ -15,6 +15,8 @@ const WHAT_CHARS_MAX: usize = 1200;
 pub(super) struct Report {
     violations: Vec<Violation>,
     found: BTreeMap<&'static str, u64>,
+    /// The shard that is being checked.
+    pub(super) shard: u32,
 }
 
 impl Report {
@@ -48,6 +50,7 @@ impl Report {
                 Some((end, _)) => format!("{}…", &what[..end]),
                 None => what,
             };
+            let what = if self.shard == 0 { what } else { format!("shard {}: {what}", self.shard) };
             self.violations.push(Violation { sort, promise, check, what, at });
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_storage::log::LogId;
 
 use super::report::Report;
-use crate::world::World;
+use crate::world::{Hosted, World};
 
 const CHECK: &str = "standing-leader";
 /// After five seconds a log counts as stalled; then its node tries to hand over, twice if it must.
@@ -28,10 +28,9 @@ pub(super) struct StalledLeader(BTreeMap<usize, Waits>);
 
 impl StalledLeader {
     /// Looks at every node that leads.
-    pub(super) fn tick(&mut self, world: &World, report: &mut Report) {
+    pub(super) fn tick(&mut self, world: &World, replicas: &[Hosted], report: &mut Report) {
         let now = world.elapsed();
-        let logs: Vec<_> =
-            world.nodes.iter().enumerate().filter_map(|(id, node)| Some((id, node.shard()?))).collect();
+        let logs = Vec::from_iter(replicas.iter().map(|it| (it.node, &it.shard)));
         for (id, shard) in &logs {
             let log = shard.replica.log();
             let durable = log.durable();

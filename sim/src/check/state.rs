@@ -8,7 +8,7 @@ use quorate_machine::{check, read};
 use quorate_node::shards::Shard;
 
 use super::report::Report;
-use crate::world::World;
+use crate::world::{Hosted, World};
 
 const LEADER: &str = "leader-goes-back";
 const BACK: &str = "nothing-goes-back";
@@ -58,14 +58,15 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    /// Looks at every running node.
-    pub(super) fn tick(&mut self, world: &World, report: &mut Report) {
+    /// Looks at every running replica of a group.
+    pub(super) fn tick(&mut self, world: &World, replicas: &[Hosted], report: &mut Report) {
         let at = world.elapsed();
         self.ticks += 1;
-        for (node, host) in world.nodes.iter().enumerate() {
+        // A node can close a replica and open another without a restart.
+        self.lives.retain(|node, _| replicas.iter().any(|it| it.node == *node));
+        for &Hosted { node, ref host, ref shard } in replicas {
             self.in_life(node, host.lives());
-            let Some(shard) = host.shard() else { continue };
-            self.look(node, seen(&shard), at, report);
+            self.look(node, seen(shard), at, report);
             if self.ticks.is_multiple_of(MARKS_EVERY)
                 && let Ok(status) = shard.replica.status()
             {
@@ -73,12 +74,10 @@ impl Watch {
                 ordered(node, Marks { applied, committed, last: status.last }, at, report);
             }
         }
-        if at.as_millis() >= self.next_scan && !world.nodes.is_empty() {
+        if at.as_millis() >= self.next_scan && !replicas.is_empty() {
             self.next_scan = at.as_millis() + SCAN_EVERY_MS;
-            self.rotation = (self.rotation + 1) % world.nodes.len();
-            if let Some(shard) = world.nodes[self.rotation].shard() {
-                self.scan(self.rotation, &shard, at, report);
-            }
+            self.rotation = (self.rotation + 1) % replicas.len();
+            self.scan(replicas[self.rotation].node, &replicas[self.rotation].shard, at, report);
         }
     }
 

@@ -53,6 +53,12 @@ impl Image {
         Ok(())
     }
 
+    /// Deletes a directory with all that is in it.
+    pub(crate) fn remove_dir(&mut self, dir: &Path) {
+        self.files.retain(|path, _| !path.starts_with(dir));
+        self.dirs.retain(|path| !path.starts_with(dir));
+    }
+
     /// Changes a file behind everybody's back. False if there is none.
     pub(crate) fn damage(&mut self, path: &Path, how: impl FnOnce(&mut Bytes)) -> bool {
         let Some(saved) = self.files.get_mut(path) else { return false };

@@ -78,16 +78,12 @@ pub(crate) enum Drill {
     Conservation,
     /// Rate limits, statuses and a fan-in, while leaders and workers die.
     Jobs,
-    /// Random faults while data shards are created, moved and repaired, and nodes come and go.
-    Shards,
     /// Revocations, moves, upgrades and outages that depend on a shard's copy of the catalogue.
     Catalogue,
     /// The recovery of a data shard and of shard 0, and the restore of all shards.
     ShardLoss,
     /// The recovery of shard 0 from a replica that missed a change of a partitioned queue.
     LostDefinitions,
-    /// Partitioned queues while links are cut and definitions change, then a backup and its restore.
-    Partitions,
     /// Kafka transactions, compaction and a group while nodes fail, then a backup and its restore.
     Kafka,
     /// Many days with backups, upgrades, lost disks and a restore.
@@ -97,12 +93,7 @@ pub(crate) enum Drill {
 /// Runs one, once in a process. Returns what is to be said of it.
 pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Path) -> Outcome<String> {
     interpose::arm(seed).map_err(|e| e.to_string())?;
-    let hooks = match drill {
-        Drill::Shards => Some(shards::partitions::hooks(seed, &[0, 5, 25])),
-        Drill::Kafka => Some(shards::partitions::hooks(seed, &[0])),
-        Drill::Partitions => Some(shards::partitions::hooks(seed, &[25])),
-        _ => None,
-    };
+    let hooks = (drill == Drill::Kafka).then(kafka::hooks);
     let points = Points::new(seed, hooks.is_some(), bug, || 0, |_, _| {});
     points.follow(&hooks.unwrap_or_default());
     if drill == Drill::Founder {
@@ -111,10 +102,9 @@ pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Pa
     let _scope = quorate_simpoint::install(points as Rc<dyn quorate_simpoint::Probe>);
     let rate = if drill == Drill::Snapshot { snapshot::RATE } else { 0 };
     let shape = match drill {
-        Drill::Shards => shards::chaos::shape(seed),
         Drill::Catalogue => shards::catalogue::SHAPE,
         Drill::ShardLoss | Drill::LostDefinitions => shards::loss::SHAPE,
-        Drill::Partitions | Drill::Kafka => shards::partitions::SHAPE,
+        Drill::Kafka => kafka::SHAPE,
         _ => Shape::ONE_SHARD,
     };
     let (stage, mut table) = (&mut Stage::new(seed, rate, shape, dir)?, String::new());
@@ -138,11 +128,9 @@ pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Pa
         Drill::Amqp => amqp::run(stage),
         Drill::Conservation => conservation::run(stage),
         Drill::Jobs => jobs::run(stage),
-        Drill::Shards => shards::chaos::run(stage),
         Drill::Catalogue => shards::catalogue::run(stage),
         Drill::ShardLoss => shards::loss::run(stage),
         Drill::LostDefinitions => shards::lost_definitions::run(stage),
-        Drill::Partitions => shards::partitions::run(stage),
         Drill::Kafka => kafka::run(stage),
         Drill::Year => year::run(stage, days).map(|months| table = months),
     }?;

@@ -11,6 +11,7 @@ mod disk;
 pub mod disk_faults;
 pub mod divergence;
 mod network;
+mod operate;
 mod outages;
 mod process;
 mod raft;
@@ -26,10 +27,11 @@ pub use {disk_faults as ill, divergence as astray};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+pub(crate) use operate::{Request, majority_of};
 pub(crate) use outages::Ledger;
 
 use crate::history::History;
-use crate::plan::{Fault, Kind, Plan, Scheduled, Whom};
+use crate::plan::{Action, Fault, Kind, Plan, Scheduled, Whom};
 use crate::seed::Rng;
 use crate::violation::Violation;
 use crate::world::{DiskSpeed, Phase, World};
@@ -38,6 +40,8 @@ use crate::world::{DiskSpeed, Phase, World};
 pub(crate) struct Site<'a> {
     pub(crate) world: &'a mut World,
     pub(crate) ledger: &'a mut Ledger,
+    /// What the operator is to do.
+    pub(crate) requests: &'a mut Vec<Request>,
     /// The fault's own choices.
     pub(crate) rng: &'a mut Rng,
     /// The fault's number.
@@ -47,10 +51,16 @@ pub(crate) struct Site<'a> {
 }
 
 impl Site<'_> {
-    /// Who that is right now.
+    /// One of the shards.
+    fn any_shard(&mut self) -> u32 {
+        if self.plan.layout.is_sharded() { *self.rng.pick(&self.world.shard_ids()) } else { 0 }
+    }
+
+    /// Who that is right now, in any shard.
     fn find(&mut self, whom: Whom) -> usize {
         let nodes = self.world.nodes.len();
-        let leader = leader(self.world);
+        let shard = self.any_shard();
+        let leader = self.world.leader_of(shard);
         match (whom, leader) {
             (Whom::Node(node), _) => node,
             (Whom::Leader, Some(leader)) => leader,
@@ -76,13 +86,9 @@ fn has_formed(world: &World) -> bool {
     world.nodes.iter().filter_map(|node| node.shard()).any(|shard| shard.state().applied().last.is_some())
 }
 
-/// Which node leads, as the nodes themselves believe; the one of the latest term if several do.
+/// Which node leads shard 0.
 pub(crate) fn leader(world: &World) -> Option<usize> {
-    let claims = world.nodes.iter().enumerate().filter_map(|(id, node)| {
-        let leadership = node.shard()?.leadership.borrow().clone();
-        leadership.mine.then_some((leadership.term, id))
-    });
-    claims.max().map(|(_, id)| id)
+    world.leader_of(0)
 }
 
 /// A fault at work.
@@ -136,6 +142,8 @@ fn work(fault: &Fault) -> Box<dyn Work> {
         Fault::LostDisk { node, behind, loss } => Box::new(disk::Lost::new(node, behind, loss)),
         Fault::PauseClient { nth } => Box::new(process::PauseClient::new(nth)),
         Fault::Move { whom, loss } => Box::new(process::Move::new(whom, loss)),
+        Fault::Operate(Action::StopShard) => Box::<operate::StopShard>::default(),
+        Fault::Operate(action) => Box::new(operate::Operate(action)),
     }
 }
 
@@ -153,7 +161,8 @@ pub(crate) struct Faults {
     next: usize,
     active: Vec<Active>,
     ledger: Ledger,
-    counts: BTreeMap<Kind, u64>,
+    requests: Vec<Request>,
+    counts: BTreeMap<&'static str, u64>,
     healed: bool,
 }
 
@@ -165,6 +174,7 @@ impl Faults {
             next: 0,
             active: Vec::new(),
             ledger: Ledger::new(plan.nodes),
+            requests: Vec::new(),
             counts: BTreeMap::new(),
             healed: false,
         }
@@ -184,30 +194,31 @@ impl Faults {
         if !self.healed {
             self.end(world, history, |scheduled| began + scheduled.until <= now);
             self.begin(world, history, now - began);
-            let Faults { active, ledger, plan, .. } = self;
+            let Faults { active, ledger, requests, plan, .. } = self;
             for Active { scheduled, rng, work } in active {
-                work.tick(&mut Site { world, ledger, rng, number: scheduled.number, plan });
+                work.tick(&mut Site { world, ledger, requests, rng, number: scheduled.number, plan });
             }
         }
         self.ledger.supervise(world, history);
     }
 
     fn begin(&mut self, world: &mut World, history: &History, now: Duration) {
-        let Faults { plan, ledger, active, counts, next, .. } = self;
+        let Faults { plan, ledger, requests, active, counts, next, .. } = self;
         while let Some(scheduled) = plan.faults.get(*next).filter(|scheduled| scheduled.at <= now) {
             *next += 1;
-            let (kind, number) = (scheduled.fault.kind(), scheduled.number);
-            if kind.damages() && !has_formed(world) {
+            let name = scheduled.fault.name();
+            let number = scheduled.number;
+            if scheduled.fault.kind().is_ok_and(Kind::damages) && !has_formed(world) {
                 history.note(format!(
                     "fault {number} is left out: a cluster that has not formed needs every node"
                 ));
                 continue;
             }
-            *counts.entry(kind).or_default() += 1;
+            *counts.entry(name).or_default() += 1;
             let mut rng = Rng::new(plan.seed, &format!("fault {}", scheduled.number));
             let mut work = work(&scheduled.fault);
-            let said = work.begin(&mut Site { world, ledger, rng: &mut rng, number, plan });
-            history.note(format!("fault {number} begins: {}: {said}", kind.name()));
+            let said = work.begin(&mut Site { world, ledger, requests, rng: &mut rng, number, plan });
+            history.note(format!("fault {number} begins: {name}: {said}"));
             active.push(Active { scheduled: scheduled.clone(), rng, work });
         }
     }
@@ -218,9 +229,9 @@ impl Faults {
         self.active = active;
         for Active { scheduled, mut rng, mut work } in over {
             let number = scheduled.number;
-            history.note(format!("fault {number} ends: {}", scheduled.fault.kind().name()));
-            let Faults { plan, ledger, .. } = self;
-            work.end(&mut Site { world, ledger, rng: &mut rng, number, plan });
+            history.note(format!("fault {number} ends: {}", scheduled.fault.name()));
+            let Faults { plan, ledger, requests, .. } = self;
+            work.end(&mut Site { world, ledger, requests, rng: &mut rng, number, plan });
         }
     }
 
@@ -249,6 +260,16 @@ impl Faults {
         }
     }
 
+    /// What the operator has to do since the last call.
+    pub(crate) fn take_requests(&mut self) -> Vec<Request> {
+        std::mem::take(&mut self.requests)
+    }
+
+    /// For outages that the plan does not schedule.
+    pub(crate) fn ledger(&mut self) -> &mut Ledger {
+        &mut self.ledger
+    }
+
     /// Whether nothing is left to begin or to end.
     pub(crate) fn is_over(&self) -> bool {
         self.next == self.plan.faults.len() && self.active.is_empty()
@@ -261,7 +282,7 @@ impl Faults {
 
     /// How often each kind has happened, by name.
     pub(crate) fn stats(&self) -> BTreeMap<&'static str, u64> {
-        self.counts.iter().map(|(kind, count)| (kind.name(), *count)).collect()
+        self.counts.clone()
     }
 
     /// What is wrong with how nodes ended or did not come back. To be asked when there was time enough after

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Site, Work, leader};
+use super::{Site, Work};
 use crate::world::Order;
 
 /// Leadership moves.
@@ -25,8 +25,9 @@ impl Work for HandOver {
     fn tick(&mut self, site: &mut Site<'_>) {
         if site.elapsed() >= self.next {
             self.next = site.elapsed() + self.every;
-            if let Some(leader) = leader(site.world) {
-                site.world.nodes[leader].order(Order::HandOver);
+            let shard = site.any_shard();
+            if let Some(leader) = site.world.leader_of(shard) {
+                site.world.nodes[leader].order(Order::HandOver(shard));
             }
         }
     }

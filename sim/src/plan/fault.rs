@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use super::Action;
 use crate::disk::Loss;
 use crate::world::Latency;
 
@@ -143,6 +144,8 @@ pub(crate) enum Fault {
     PauseClient { nth: u64 },
     /// A node, or all of them, come back under other addresses.
     Move { whom: Option<Whom>, loss: Loss },
+    /// An operator does something.
+    Operate(Action),
 }
 
 /// The sorts of faults, for switching them on and off and for counting.
@@ -323,8 +326,13 @@ impl Kind {
 }
 
 impl Fault {
-    pub(crate) fn kind(&self) -> Kind {
-        match self {
+    pub(crate) fn name(&self) -> &'static str {
+        self.kind().map_or_else(Action::name, Kind::name)
+    }
+
+    /// Its kind, or else the operator's action.
+    pub(crate) fn kind(&self) -> Result<Kind, Action> {
+        Ok(match self {
             Fault::Loss { .. } => Kind::Loss,
             Fault::Slow { .. } => Kind::Slow,
             Fault::Spread { .. } => Kind::UnevenLatency,
@@ -356,7 +364,8 @@ impl Fault {
             Fault::CrashInstalling { .. } => Kind::CrashInstalling,
             Fault::PauseClient { .. } => Kind::PauseClient,
             Fault::Move { .. } => Kind::ChangeAddress,
-        }
+            Fault::Operate(action) => return Err(*action),
+        })
     }
 
     /// The node that it damages.
@@ -375,7 +384,7 @@ impl Fault {
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {self:?}", self.kind().name())
+        write!(f, "{}: {self:?}", self.name())
     }
 }
 

@@ -1,15 +1,19 @@
 //! Generates a simulation's plan, meaning its cluster settings and fault schedule, from the seed. Each part
 //! uses its own random number generator, so adding a random choice to one part does not change the others.
 
+mod action;
 mod draw;
 mod fault;
+mod layout;
 mod profile;
 #[cfg(test)]
 mod tests;
 
 pub use fault::Kind;
 
+pub(crate) use action::Action;
 pub(crate) use fault::{ClockFault, Damage, Fault, Scheduled, Shape, Victim, Whom};
+pub(crate) use layout::{Ending, Layout, Spread};
 pub(crate) use profile::{Actor, Profile};
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +38,10 @@ const EVERY_MS_MAX: u64 = 16_000;
 const EVERY_MS_OFTEN: u64 = 3000;
 /// A disk hangs for this long at most.
 const LONGEST_HANG_MS: u64 = 120_000;
+/// The first format version with data shards and all quotas.
+const SHARDS_VERSION: u32 = 6;
+/// The first with fan-ins and events that span partitions.
+const JOINS_VERSION: u32 = 7;
 const MIB: u64 = 1 << 20;
 
 /// Everything that a run's environment does.
@@ -43,6 +51,7 @@ pub(crate) struct Plan {
     /// How long faults happen.
     pub(crate) duration: Duration,
     pub(crate) nodes: usize,
+    pub(crate) layout: Layout,
     pub(crate) raft: quorate_raft::Settings,
     pub(crate) latency: Latency,
     pub(crate) disk: DiskSpeed,
@@ -68,9 +77,16 @@ pub(crate) struct Plan {
 impl Plan {
     /// The plan of a seed, with the choices that a profile fixes.
     pub(crate) fn new(seed: u64, seconds: u64, profile: &Profile) -> Plan {
-        let mut plan = Plan::from_seed(seed, seconds);
+        let layout = Layout::new(seed, profile);
+        let mut plan = Plan::drawn(seed, seconds, layout.clone());
         if profile.plain {
-            plan = Plan::of_kinds(seed, profile.nodes.map_or(3, usize::from), &profile.faults, plan.duration);
+            plan = Plan::of_kinds(
+                seed,
+                profile.nodes.map_or(layout.nodes_min().max(3), usize::from),
+                &profile.faults,
+                plan.duration,
+            );
+            plan.set_layout(layout);
             plan.draw_faults(EVERY_MS_OFTEN, profile);
         }
         if let Some(kib) = profile.log_kib {
@@ -84,10 +100,14 @@ impl Plan {
         plan
     }
 
-    /// The plan of a seed.
+    /// The plan of a seed, on one shard.
     pub(crate) fn from_seed(seed: u64, seconds: u64) -> Plan {
+        Plan::drawn(seed, seconds, Layout::default())
+    }
+
+    fn drawn(seed: u64, seconds: u64, layout: Layout) -> Plan {
         let duration = Duration::from_secs(seconds);
-        let nodes = nodes(&mut Rng::new(seed, "plan/nodes"));
+        let nodes = nodes(&mut Rng::new(seed, "plan/nodes")).max(layout.nodes_min());
         let mut rng = Rng::new(seed, "plan/clocks");
         let clocks_off_ms = (0..nodes).map(|_| off_ms(&mut rng)).collect();
         let kinds = together(seed, nodes, kinds(&mut Rng::new(seed, "plan/kinds")));
@@ -96,6 +116,7 @@ impl Plan {
             seed,
             duration,
             nodes,
+            layout: Layout::default(),
             raft: raft(&mut Rng::new(seed, "plan/raft")),
             latency: latency(&mut Rng::new(seed, "plan/latency")),
             disk: disk(&mut Rng::new(seed, "plan/disk")),
@@ -109,11 +130,20 @@ impl Plan {
             damageable,
             faults: Vec::new(),
         };
+        plan.set_layout(layout);
         match seed.is_multiple_of(3) {
             true => plan.draw_faults_around_an_upgrade(),
             false => plan.draw_faults(EVERY_MS_MAX, &Profile::default()),
         }
         plan
+    }
+
+    fn set_layout(&mut self, layout: Layout) {
+        // A data shard has three replicas, however large the cluster is.
+        if layout.is_sharded() {
+            self.damageable.truncate(1);
+        }
+        self.layout = layout;
     }
 
     /// A drawn upgrade often ends before its last node. This one has most of the run to finish.
@@ -135,6 +165,7 @@ impl Plan {
             seed,
             duration,
             nodes,
+            layout: Layout::default(),
             raft: healthy,
             latency: latency(&mut Rng::new(seed, "plan/latency")),
             disk: disk(&mut Rng::new(seed, "plan/disk")),
@@ -177,10 +208,35 @@ impl Plan {
                 }
             }
         }
+        drawn.extend(self.draw_actions(profile));
         drawn.sort_by_key(|(at, _, fault)| (*at, fault.kind())); // stable, and one kind's times only grow
         let numbered = drawn.into_iter().enumerate();
         self.faults =
             numbered.map(|(number, (at, until, fault))| Scheduled { number, at, until, fault }).collect();
+    }
+
+    /// Operators act in quiet times too.
+    fn draw_actions(&self, profile: &Profile) -> Vec<(Duration, Duration, Fault)> {
+        let mut drawn = Vec::new();
+        for action in Action::ALL.into_iter().filter(|action| action.fits(&self.layout)) {
+            let mut rng = Rng::new(self.seed, &format!("plan/actions/{}", action.name()));
+            let percent = if action == Action::StopShard { 25 } else { 60 };
+            if !(if profile.plain { profile.actions.contains(&action) } else { rng.percent(percent) }) {
+                continue;
+            }
+            let every = profile.every_ms.unwrap_or_else(|| rng.between(3000, 10_000));
+            let longest = profile.lasts_ms.unwrap_or(if action == Action::Stall { 8000 } else { 3000 });
+            let mut at = LEAD_IN;
+            loop {
+                at += Duration::from_millis(rng.between(every / 5, every * 9 / 5));
+                let until = at + Duration::from_millis(rng.between(longest / 4, longest));
+                if at + LEAD_IN >= self.duration {
+                    break;
+                }
+                drawn.push((at, until.min(self.duration - LEAD_IN), Fault::Operate(action)));
+            }
+        }
+        drawn
     }
 
     /// The same without the faults of these numbers; everything else stays as it is.
@@ -195,7 +251,10 @@ impl Plan {
         WorldOptions {
             seed: self.seed,
             nodes: self.nodes,
-            voters_max: None,
+            voters_max: self.layout.is_sharded().then_some(match self.layout.has_data_nodes {
+                true => self.nodes.min(3),
+                false => self.nodes,
+            }),
             clients,
             dir: dir.to_owned(),
             latency: self.latency,
@@ -216,11 +275,16 @@ impl Plan {
         }
     }
 
+    pub(crate) fn joins_span_partitions(&self) -> bool {
+        self.first_version() >= JOINS_VERSION
+    }
+
     /// The format version that the cluster starts with. An upgrade may start from any.
     fn first_version(&self) -> u32 {
         let Versions { reads_from, writes, .. } = Versions::OWN;
+        let oldest = if self.layout.needs_setup() { SHARDS_VERSION } else { reads_from };
         match self.kinds.contains(&Kind::Upgrade) {
-            true => Rng::new(self.seed, "plan/version").between(reads_from.into(), writes.into()) as u32,
+            true => Rng::new(self.seed, "plan/version").between(oldest.into(), writes.into()) as u32,
             false => writes,
         }
     }
@@ -252,12 +316,13 @@ impl fmt::Display for Plan {
             ms(disk.0),
             ms(disk.1)
         )?;
+        writeln!(f, "  layout: {}", self.layout)?;
         writeln!(f, "  starts with format version {}", self.first_version())?;
         writeln!(f, "  the disks of {:?} are thin", self.thin_disks)?;
         writeln!(f, "  clocks are off by {:?} ms", self.clocks_off_ms)?;
-        let mut by_kind = BTreeMap::<Kind, usize>::new();
-        self.faults.iter().for_each(|s| *by_kind.entry(s.fault.kind()).or_default() += 1);
-        let counts: Vec<String> = by_kind.iter().map(|(kind, n)| format!("{n} {}", kind.name())).collect();
+        let mut by_kind = BTreeMap::<&str, usize>::new();
+        self.faults.iter().for_each(|s| *by_kind.entry(s.fault.name()).or_default() += 1);
+        let counts: Vec<String> = by_kind.iter().map(|(name, n)| format!("{n} {name}")).collect();
         let counts = if counts.is_empty() { "none".into() } else { counts.join(", ") };
         writeln!(f, "  faults: {counts}")?;
         self.faults.iter().try_for_each(|scheduled| writeln!(f, "{scheduled}"))

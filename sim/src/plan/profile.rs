@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use clap::Parser;
 
-use super::{Kind, Whom};
+use super::{Action, Ending, Kind, Spread, Whom};
 
 /// Parsed from words such as `plain faults=crash,log-stalls actors=bulk`. `docs/simulation.md` lists them.
 #[derive(Debug, Clone, Default, Parser)]
@@ -22,11 +22,21 @@ pub(crate) struct Profile {
     pub(crate) nodes: Option<u8>,
     #[arg(long, requires = "plain", value_delimiter = ',', value_parser = kind)]
     pub(crate) faults: Vec<Kind>,
+    /// What operators do meanwhile.
+    #[arg(long, requires = "plain", value_delimiter = ',')]
+    pub(crate) actions: Vec<Action>,
+    #[arg(long)]
+    pub(crate) layout: Option<Spread>,
+    /// Whether the namespaces have tight quotas.
+    #[arg(long)]
+    pub(crate) quotas: Option<bool>,
+    #[arg(long, requires = "layout")]
+    pub(crate) ending: Option<Ending>,
     /// The mean time between two faults of a kind.
-    #[arg(long, requires = "faults", value_parser = clap::value_parser!(u64).range(10..=60_000))]
+    #[arg(long, requires = "plain", value_parser = clap::value_parser!(u64).range(10..=60_000))]
     pub(crate) every_ms: Option<u64>,
     /// The longest fault. The shortest lasts half as long.
-    #[arg(long, requires = "faults", value_parser = clap::value_parser!(u64).range(10..=60_000))]
+    #[arg(long, requires = "plain", value_parser = clap::value_parser!(u64).range(10..=60_000))]
     pub(crate) lasts_ms: Option<u64>,
     #[arg(long, requires = "faults", value_parser = target)]
     pub(crate) target: Option<Whom>,
@@ -74,6 +84,7 @@ pub(crate) enum Actor {
     Schedules,
     Copy,
     Exchanges,
+    Flows,
 }
 
 impl FromStr for Profile {
@@ -85,7 +96,16 @@ impl FromStr for Profile {
             text.trim_start_matches("error: ").split("\n\n").next().unwrap_or_default().to_owned()
         };
         let flags = text.split_whitespace().map(|word| format!("--{word}"));
-        Ok(Self { text: text.into(), ..Self::try_parse_from(flags).map_err(problem)? })
+        let profile = Self { text: text.into(), ..Self::try_parse_from(flags).map_err(problem)? };
+        match (profile.ending, profile.layout) {
+            (Some(Ending::Full | Ending::Down), Some(Spread::OneShard | Spread::DataShards)) => {
+                Err("this ending needs layout=partitions".into())
+            }
+            (Some(Ending::Recover | Ending::Restore), Some(Spread::OneShard)) => {
+                Err("this ending needs a data shard".into())
+            }
+            _ => Ok(profile),
+        }
     }
 }
 

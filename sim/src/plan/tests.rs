@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{CLOCK_OFF_MS_MAX, ClockFault, Fault, Kind, Plan};
+use super::{Action, CLOCK_OFF_MS_MAX, ClockFault, Fault, Kind, Plan, Profile};
 
 #[test]
 fn same_seed_gives_the_same_fault_plan() {
@@ -23,7 +23,11 @@ fn fault_plan_damages_the_disks_of_at_most_a_minority_of_nodes() {
         let damaged: BTreeSet<usize> = plan.faults.iter().filter_map(|s| s.fault.damaged()).collect();
         assert!(damaged.len() <= (plan.nodes - 1) / 2, "seed {seed}: {damaged:?} of {}", plan.nodes);
         assert!(damaged.iter().all(|node| plan.damageable.contains(node)), "seed {seed}");
-        assert!(plan.faults.iter().all(|s| s.fault.damaged().is_some() == s.fault.kind().damages()));
+        assert!(
+            plan.faults
+                .iter()
+                .all(|s| s.fault.damaged().is_some() == s.fault.kind().is_ok_and(Kind::damages))
+        );
         damaged_somewhere += usize::from(!damaged.is_empty());
     }
     assert!(damaged_somewhere > 1000, "{damaged_somewhere}");
@@ -65,13 +69,25 @@ fn seeds_cover_all_fault_kinds_cluster_sizes_and_fault_free_runs() {
     let (mut kinds, mut sizes, mut healthy) = (BTreeSet::new(), BTreeSet::new(), 0);
     for seed in 0..2000 {
         let plan = Plan::from_seed(seed, 60);
-        kinds.extend(plan.faults.iter().map(|s| s.fault.kind()));
+        kinds.extend(plan.faults.iter().filter_map(|s| s.fault.kind().ok()));
         sizes.insert(plan.nodes);
         healthy += usize::from(plan.kinds.is_empty());
     }
     assert_eq!(kinds, Kind::ALL.into_iter().collect());
     assert_eq!(sizes, BTreeSet::from([1, 3, 5, 7]));
     assert!(healthy > 50, "{healthy}");
+}
+
+#[test]
+fn most_seeds_have_several_shards_and_all_actions_and_endings_occur() {
+    let plans = Vec::from_iter((0..200).map(|seed| Plan::new(seed, 30, &Profile::default())));
+    let sharded = Vec::from_iter(plans.iter().filter(|plan| plan.layout.is_sharded()));
+    assert_eq!(sharded.len(), 120);
+    assert!(sharded.iter().all(|plan| plan.damageable.len() <= 1));
+    assert!(plans.iter().filter(|plan| plan.layout.tight.is_some()).count() > 30);
+    let actions = plans.iter().flat_map(|plan| &plan.faults).filter_map(|it| it.fault.kind().err());
+    assert_eq!(BTreeSet::from_iter(actions), Action::ALL.into());
+    assert_eq!(BTreeSet::from_iter(plans.iter().map(|plan| plan.layout.ending as u8)).len(), 5);
 }
 
 #[test]

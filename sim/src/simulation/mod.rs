@@ -213,7 +213,7 @@ impl Simulation {
         let scratch = crate::scratch().map_err(|e| Failure::Setup(e.to_string()))?;
         let (mut plan, record) =
             (Plan::of_kinds(self.seed, self.nodes, &self.kinds, self.faults_for), Record::begin());
-        plan.faults.retain(|one| record.allows("cluster", one.fault.kind().name(), one.number as u64));
+        plan.faults.retain(|one| record.allows("cluster", one.fault.name(), one.number as u64));
         let checker = Rc::new(RefCell::new(Checker::new(Rc::clone(&record.history))));
         let mut world = World::new(&plan.world(scratch.path(), self.programs.len()));
         let (seen, hosts) = (Rc::clone(&checker), world.nodes.clone());

@@ -22,9 +22,11 @@ pub(crate) fn check(queue: &str, body: &Bytes, meta: &Meta) -> (u64, usize) {
     let Some((number, rest)) = body.split_first_chunk::<8>() else { return (0, 0) };
     let number = u64::from_le_bytes(*number);
     let stated = rest.first_chunk::<4>().map(|bytes| u32::from_le_bytes(*bytes) as usize);
+    let mut meta = meta.clone();
+    meta.set_partition(None);
     let right = stated == Some(body.len())
         && self::body(number, body.len()) == body
-        && *meta == self::meta(queue, number);
+        && meta == self::meta(queue, number);
     (number, if right { body.len() } else { 0 })
 }
 

@@ -7,12 +7,14 @@ use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_client::{Client, Error};
+use quorate_client::{Client, Error, NewQueue, Reason};
 use tokio::time::{sleep, timeout};
 
+use super::flows::Book;
 use super::outbox::Outbox;
 use super::peekable_random::Foretold;
 use super::plan::{Quiet, WorkloadPlan};
+use super::site::Site;
 use crate::history::{Answer, Call, History, OpId, What, Who};
 use crate::interpose;
 use crate::seed::Rng;
@@ -20,10 +22,14 @@ use crate::seed::Rng;
 /// How long an actor sleeps at most before it looks whether the work is over.
 pub(crate) const LOOK: Duration = Duration::from_millis(250);
 
+/// A host has fewer actors than this.
+const ACTORS_MAX: u32 = 100;
+
 /// What all actors share, and what outlives a client's process.
 pub(crate) struct Shared {
     pub(crate) plan: WorkloadPlan,
     pub(crate) history: Rc<History>,
+    pub(crate) book: Book,
     /// One for each actor.
     pub(crate) outboxes: Vec<Rc<RefCell<Outbox>>>,
     stopping: Cell<bool>,
@@ -40,6 +46,7 @@ impl Shared {
         Rc::new(Shared {
             plan,
             history: Rc::clone(history),
+            book: Book::default(),
             outboxes,
             stopping: Cell::new(false),
             drained: Cell::new(false),
@@ -97,7 +104,11 @@ impl Shared {
 pub(crate) struct Cx {
     pub(crate) who: Who,
     pub(crate) shared: Rc<Shared>,
+    pub(crate) site: Site,
+    /// For its site.
     pub(crate) client: Client,
+    /// For the namespace `default`.
+    pub(crate) root: Client,
     /// One of a user that may not do everything, if there are users.
     pub(crate) guest: Option<Client>,
     /// The client's.
@@ -106,6 +117,35 @@ pub(crate) struct Cx {
 }
 
 impl Cx {
+    /// The same actor at another site. The history judges each site alone, so it has another identity there.
+    pub(crate) fn at(&self, site: Site) -> Self {
+        let namespace = self.shared.plan.layout.namespaces.iter().position(|name| *name == site.namespace);
+        let namespace = namespace.filter(|_| site.namespace != "default").map_or(0, |nth| nth as u32 + 1);
+        let number = namespace * 10 + site.partition.unwrap_or(0);
+        let who = Who { actor: self.who.actor % ACTORS_MAX + number * ACTORS_MAX, ..self.who };
+        self.shared.history.place(who, &site.to_string());
+        let client = match site.partition {
+            _ if site.namespace != self.site.namespace => site.client(self.root.clone()),
+            Some(partition) => self.client.partition(partition),
+            None => self.client.unbound(),
+        };
+        Self { who, site, client, ..self.clone() }
+    }
+
+    /// The same actor, for reads that must show one state.
+    pub(crate) fn exact(&self) -> Self {
+        self.at(self.shared.plan.exact(self.site))
+    }
+
+    /// Creates a queue with all the partitions that the layout has, or with fewer. Only the replay judges it.
+    pub(crate) async fn create_spread(&self, name: &str, most: u32, new: NewQueue) -> Result<(), Answer> {
+        let NewQueue { settings, default_subscription } = new;
+        let partitions = self.shared.plan.layout.partitions.min(most);
+        let queues = self.client.unbound().queues();
+        let work = queues.create_partitioned(name, partitions, 0, default_subscription, settings);
+        Box::pin(self.manage(name, "create_queue", work)).await
+    }
+
     pub(crate) fn stopping(&self) -> bool {
         self.shared.stopping()
     }
@@ -186,6 +226,7 @@ fn is_quiet(quiet: Quiet) -> bool {
 /// Reads an error as its documentation has it: only some say that nothing happened.
 pub(crate) fn answer(error: &Error) -> Answer {
     match error {
+        _ if error.reason() == Some(&Reason::InTransit) => Answer::Unknown(error.to_string()),
         Error::Refused(refusal) => Answer::Refused(refusal.reason.as_str().to_owned()),
         Error::StaleLease { .. } => Answer::Refused("STALE_LEASE".to_owned()),
         Error::NoLeader { .. } | Error::Config(_) | Error::Encode(_) => Answer::NotDone(error.to_string()),

@@ -2,17 +2,20 @@
 //!
 //! `plan.rs` configures the clients, `actors/` implements their behaviour, and `operations/` wraps each call.
 //! Each simulated process runs several clients, and occasionally crashes and restarts. `outbox.rs` holds the
-//! producer state that survives a crash.
+//! producer state that survives a crash. `site.rs` spreads the clients over the layout, and `flows/` has
+//! workflows.
 
 mod actors;
 mod body;
 mod context;
+pub(crate) mod flows;
 mod operations;
 mod outbox;
 mod peekable_random;
 mod plan;
 mod profile;
 mod settle;
+mod site;
 mod stats;
 pub mod trial;
 
@@ -29,6 +32,7 @@ use futures::future::join_all;
 use context::{Cx, Shared};
 use peekable_random::Foretold;
 use plan::HostPlan;
+use site::Site;
 
 use crate::history::{History, Who};
 use crate::seed::Rng;
@@ -70,27 +74,42 @@ pub(crate) struct Workload {
 }
 
 impl Workload {
-    /// How many client hosts the world needs: the plan's and one that drains.
+    /// How many client hosts the world needs: the plan's and one that operates and drains.
     pub(crate) fn clients(plan: &WorkloadPlan) -> usize {
         plan.hosts.len() + 1
     }
 
-    /// Starts the clients.
-    pub(crate) fn start(plan: WorkloadPlan, world: &mut World, history: &Rc<History>) -> Self {
+    /// Clients that have not started.
+    pub(crate) fn new(plan: WorkloadPlan, history: &Rc<History>) -> Self {
         let mut rng = Rng::new(plan.seed, "client processes");
         let shared = Shared::new(plan, history);
-        let now = world.elapsed();
-        let hosts = shared.plan.hosts.iter().map(|plan| {
-            let mut host = Host { plan: plan.clone(), rng: rng.fork(), up: false, next: None };
-            host.next = plan.lives_ms.map(|bounds| host.time(now, bounds));
-            host
-        });
-        let hosts = hosts.collect();
-        let mut workload = Workload { shared, hosts, phase: Phase::Working };
-        for id in 0..workload.hosts.len() {
-            workload.launch(world, id);
+        let host = |plan: &HostPlan| Host { plan: plan.clone(), rng: rng.fork(), up: false, next: None };
+        let hosts = shared.plan.hosts.iter().map(host).collect();
+        Workload { shared, hosts, phase: Phase::Working }
+    }
+
+    /// Starts the clients.
+    pub(crate) fn start(&mut self, world: &mut World) {
+        for id in 0..self.hosts.len() {
+            let host = &mut self.hosts[id];
+            host.next = host.plan.lives_ms.map(|bounds| host.time(world.elapsed(), bounds));
+            self.launch(world, id);
         }
-        workload
+    }
+
+    /// From now on all client processes run.
+    pub(crate) fn stop_killing(&mut self, world: &mut World) {
+        for id in 0..self.hosts.len() {
+            self.hosts[id].next = None;
+            if !self.hosts[id].up {
+                self.launch(world, id);
+            }
+        }
+    }
+
+    /// The record of the workflows.
+    pub(crate) fn book(&self) -> flows::Book {
+        self.shared.book.clone()
     }
 
     /// Lets client processes die and come back, and after [`Workload::quiesce`] leads to the end. Once a
@@ -121,11 +140,7 @@ impl Workload {
         self.shared.history.note("the clients come to their end");
         self.shared.stop();
         self.phase = Phase::Fatal(world.elapsed());
-        for id in 0..self.hosts.len() {
-            if !self.hosts[id].up {
-                self.launch(world, id);
-            }
-        }
+        self.stop_killing(world);
     }
 
     /// Whether all actors have ended and every queue was seen empty.
@@ -179,8 +194,7 @@ impl Workload {
         let id = self.hosts.len();
         let (host, shared) = (Rc::downgrade(&world.clients[id]), Rc::clone(&self.shared));
         world.clients[id].assign(move || {
-            let (host, shared) = (alive(&host), Rc::clone(&shared));
-            async move { actors::drain::run(some_cx(&host, shared, id, 0, DRAIN_TIMEOUT, None)).await }
+            actors::drain::run(some_cx(&alive(&host), Rc::clone(&shared), id, 0, DRAIN_TIMEOUT, None))
         });
         world.start_client(id);
     }
@@ -197,10 +211,12 @@ fn process(host: &Weak<ClientHost>, shared: Rc<Shared>, id: usize) -> impl Futur
     let life = host.lives();
     let mut lives = Vec::new();
     for (n, plan) in shared.plan.actors.iter().enumerate().filter(|(_, plan)| plan.host == id) {
-        let mut cx = some_cx(&host, Rc::clone(&shared), id, lives.len() as u32, plan.timeout, plan.quiet);
+        let site = shared.plan.site_of_actor(n);
+        let mut cx =
+            some_cx(&host, Rc::clone(&shared), id, lives.len() as u32, plan.timeout, plan.quiet).at(site);
         if matches!(plan.role, plan::Role::Users(_)) {
             let guest = host.connect_with(plan.timeout, Seeded::new(host.rng()), GUEST);
-            cx.guest = Some(guest.expect("the addresses of the nodes can be read"));
+            cx.guest = Some(site.client(guest.expect("the addresses of the nodes can be read")));
         }
         let rng = Rng::new(shared.plan.seed, &format!("actor {n}, life {life}"));
         lives.push(actors::live(cx, plan.role.clone(), Rc::clone(&shared.outboxes[n]), rng));
@@ -220,11 +236,14 @@ fn some_cx(
     quiet: Option<plan::Quiet>,
 ) -> Cx {
     let random = Foretold::new(host.rng());
-    let connected = host.connect_with(timeout, random.clone(), ROOT);
+    let connected =
+        host.connect_with(timeout, random.clone(), ROOT).expect("the addresses of the nodes can be read");
     Cx {
         who: Who { client, life: host.lives(), actor },
         shared,
-        client: connected.expect("the addresses of the nodes can be read"),
+        site: Site::whole("default"),
+        client: connected.clone(),
+        root: connected,
         guest: None,
         random,
         quiet,

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use quorate_machine::limits::DEATHS_MIN;
 
+use super::flows::Duty;
+use crate::plan::Layout;
 use crate::seed::Rng;
 
 /// The longest that a producer session may be remembered: no clock that jumps lets it be forgotten.
@@ -65,6 +67,7 @@ pub(crate) enum Role {
     Copying(CopyingPlan),
     /// With the bounds of its pauses, in milliseconds.
     Routing((u64, u64)),
+    Flows(Duty),
 }
 
 /// See [`Role`].
@@ -191,6 +194,7 @@ pub(crate) struct CopyingPlan {
 pub(crate) struct WorkloadPlan {
     /// For choices made while it runs.
     pub(crate) seed: u64,
+    pub(crate) layout: Layout,
     pub(crate) queues: Vec<QueuePlan>,
     pub(crate) hosts: Vec<HostPlan>,
     pub(crate) actors: Vec<ActorPlan>,
@@ -243,7 +247,7 @@ impl WorkloadPlan {
         if !actors.iter().any(|actor| matches!(actor.role, Role::Reader(_))) {
             actors.push(some_reader(&mut rng.fork(), hosts.len()));
         }
-        WorkloadPlan { seed, queues, hosts, actors, max_deaths }
+        WorkloadPlan { seed, layout: Layout::default(), queues, hosts, actors, max_deaths }
     }
 }
 
@@ -456,6 +460,7 @@ mod tests {
                     | Role::Users(_)
                     | Role::Scheduling(_)
                     | Role::Copying(_)
+                    | Role::Flows(_)
                     | Role::Routing(_) => {}
                 }
             }

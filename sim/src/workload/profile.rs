@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
+use super::flows::Duty;
 use super::plan::{
     ActorPlan, AdminPlan, AgainPlan, ConsumerPlan, CopyingPlan, CrowdPlan, EverythingPlan, HostPlan, Mix,
     ProducerPlan, ReaderPlan, Role, SchedulingPlan, TTL_LONG_MS, UsersPlan, WorkloadPlan, some_queues,
 };
-use crate::plan::{Actor, Profile};
+use crate::plan::{Actor, Layout, Profile};
 use crate::seed::Rng;
 
 impl WorkloadPlan {
@@ -19,6 +20,17 @@ impl WorkloadPlan {
         let drawn = (!profile.plain && !has_exchanges && seed.is_multiple_of(2)).then_some(&Actor::Exchanges);
         for actor in profile.actors.iter().chain(drawn) {
             plan.add(plan.roles(*actor, rng));
+        }
+        plan.layout = Layout::new(seed, profile);
+        if plan.layout.has_flows {
+            plan.add(vec![Role::Flows(Duty::Submit), Role::Flows(Duty::Serve)]);
+        }
+        // The model cannot tell whether a forwarded copy fits: the quota counts the bytes of stored rows.
+        if plan.layout.limits_bytes() {
+            let forwards = |role: &Role| {
+                matches!(role, Role::Everything(_) | Role::Crowd(_) | Role::Routing(_) | Role::Users(_))
+            };
+            plan.actors.retain(|actor| !forwards(&actor.role));
         }
         for queue in &mut plan.queues {
             queue.lease_ms = profile.lease_ms.unwrap_or(queue.lease_ms);
@@ -32,7 +44,14 @@ impl WorkloadPlan {
     /// One ordered and one unordered queue, each with a producer and a consumer, and one reader.
     fn plain(rng: &mut Rng) -> Self {
         let (queues, hosts) = (some_queues(rng, 2), vec![HostPlan { lives_ms: None, down_ms: (0, 0) }; 2]);
-        let mut plan = Self { seed: rng.next(), queues, hosts, actors: Vec::new(), max_deaths: None };
+        let mut plan = Self {
+            seed: rng.next(),
+            layout: Layout::default(),
+            queues,
+            hosts,
+            actors: Vec::new(),
+            max_deaths: None,
+        };
         for (nth, queue) in plan.queues.iter_mut().enumerate() {
             (queue.total, queue.lease_ms, queue.backoff_ms) = (nth == 0, 1000, (100, 300));
         }
@@ -97,6 +116,8 @@ impl WorkloadPlan {
             Actor::Schedules => vec![Role::Scheduling(SchedulingPlan { every_ms: (100, 500) })],
             Actor::Copy => vec![Role::Copying(CopyingPlan { every_ms }); 2],
             Actor::Exchanges => vec![Role::Routing(every_ms); 3],
+            // The layout has them then.
+            Actor::Flows => Vec::new(),
         }
     }
 }

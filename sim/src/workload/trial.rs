@@ -46,7 +46,8 @@ pub fn run(seed: u64, seconds: u64, crashes: bool, dir: &Path) -> Result<Trial, 
         world.start(id);
     }
     advance(&mut world, FORMING)?;
-    let mut workload = Workload::start(plan, &mut world, &history);
+    let mut workload = Workload::new(plan, &history);
+    workload.start(&mut world);
     let mut crashing = Crashing { rng: Rng::new(seed, "crashes"), next: FORMING, down: None };
     let end = FORMING + Duration::from_secs(seconds);
     while world.elapsed() < end {

@@ -5,20 +5,24 @@ mod clock;
 mod links;
 mod net;
 mod node;
+mod orders;
 mod phase;
 mod process_flags;
 mod random;
 mod reachability;
 mod runner;
+mod shards;
 
 pub(crate) use client::{ClientHost, GUEST, ROOT, token_of};
 pub(crate) use clock::HostClock;
 pub(crate) use net::{Latency, Net};
-pub(crate) use node::{LOG_QUEUE_BYTES, NEXT, NodeHost, Order};
+pub(crate) use node::{LOG_QUEUE_BYTES, NEXT, NodeHost};
+pub(crate) use orders::Order;
 pub(crate) use phase::{Cause, Ended, Phase};
 pub(crate) use process_flags::Gate;
 pub(crate) use random::Seeded;
 pub(crate) use runner::DiskSpeed;
+pub(crate) use shards::{Hosted, leading};
 
 use std::path::PathBuf;
 use std::rc::Rc;

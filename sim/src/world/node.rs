@@ -21,6 +21,7 @@ use tokio::sync::{Notify, mpsc};
 use super::clock::Shown;
 use super::links::Links;
 use super::net::node_name;
+use super::orders::{Order, obey};
 use super::phase::{Cause, Ended, Phase};
 use super::random::Seeded;
 use super::reachability::Reach;
@@ -31,21 +32,6 @@ use crate::seed::Rng;
 
 /// What a node's log takes before it is on disk: little, since a run writes little.
 pub(crate) const LOG_QUEUE_BYTES: u64 = 64 << 10;
-
-/// What a running node can be told to do at once.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Order {
-    /// If it leads, to let another lead.
-    HandOver,
-    /// To bring its state to the disk.
-    Flush,
-    /// To take a snapshot, which nobody fetches.
-    Snapshot,
-    /// If it leads, to remove the member of this name.
-    Remove(String),
-    /// If it leads, to raise the active version as far as the members read.
-    Raise,
-}
 
 /// The program that follows this one: it reads and writes one more version.
 pub(crate) const NEXT: Versions = Versions {
@@ -67,6 +53,8 @@ pub(crate) struct NodeHost {
     program: Cell<Versions>,
     /// The backup that its next lives are given, to found a cluster with.
     pub(crate) backup: RefCell<Option<Vec<Bytes>>>,
+    /// A shard that is restored from a backup before its next life starts.
+    pub(crate) shard_backup: RefCell<Option<(u32, Vec<Bytes>)>>,
     /// Whether its next lives serve Kafka clients.
     pub(crate) has_kafka: Cell<bool>,
     /// The backups that it writes from its next start on.
@@ -108,6 +96,7 @@ impl NodeHost {
             lives: Cell::new(0),
             program: Cell::new(options.program),
             backup: RefCell::default(),
+            shard_backup: RefCell::default(),
             has_kafka: Cell::new(false),
             scheduled_backups: RefCell::default(),
             runtime: Cell::new(None),
@@ -354,6 +343,11 @@ impl NodeHost {
     }
 
     async fn run(&self, config: Config, parts: Components, stop: &Notify) -> Result<(), Ended> {
+        if let Some((shard, pieces)) = self.shard_backup.take() {
+            let backup = futures::stream::iter(pieces).map(Ok).boxed();
+            let restoring = Box::pin(offline::restore_shard(&config, &parts, backup, shard));
+            restoring.await.map_err(|e| Ended::before_it_ran(&e))?;
+        }
         let node = Node::start(config.clone(), parts.clone()).await.map_err(|e| Ended::before_it_ran(&e))?;
         let _kafka = quorate_kafka::Gateway::start(&node, Default::default());
         *self.shard.borrow_mut() =
@@ -366,7 +360,7 @@ impl NodeHost {
             biased;
             () = stop.notified() => Ok(()),
             why = node.ended() => Err(Ended::while_it_ran(&why)),
-            () = obey(node.replica(0), node.service().clone(), orders) => Ok(()),
+            () = obey(node.service().clone(), orders) => Ok(()),
         };
         *self.shard.borrow_mut() = None;
         if ended.is_ok() {
@@ -455,30 +449,5 @@ impl NodeHost {
             backups: self.scheduled_backups.borrow().clone(),
         };
         (config, parts)
-    }
-}
-
-/// Carries out orders, one after the other, until there will be none any more.
-async fn obey(shard: Option<Shard>, service: Service, mut orders: mpsc::UnboundedReceiver<Order>) {
-    let Some(shard) = shard else { return pending().await };
-    while let Some(order) = orders.recv().await {
-        match order {
-            Order::HandOver => shard.replica.hand_over(quorate_raft::HAND_OVER_TIMEOUT).await,
-            // A store that has stopped says so by itself.
-            Order::Flush => drop(shard.state().flush().await),
-            Order::Snapshot => drop(shard.state().snapshot().await),
-            // What came of it shows in the membership.
-            Order::Remove(name) => {
-                if let Ok(context) = service.admit_node(String::new()) {
-                    drop(service.remove_member(&context, name).await);
-                }
-            }
-            // Nor does it matter whether it was too early.
-            Order::Raise => {
-                if let Ok(context) = service.admit_node(String::new()) {
-                    drop(service.raise_version(&context, 0).await);
-                }
-            }
-        }
     }
 }

@@ -5,12 +5,11 @@ use libtest_mimic::Trial;
 
 use crate::child::{sim, sim_ok, slow_test, test};
 
-pub const DRILLS: [(&str, &[&str]); 25] = [
+pub const DRILLS: [(&str, &[&str]); 23] = [
     ("neighbours", &["request-budget-shared"]),
     ("amqp", &["confirm-before-commit", "commit-in-parts", "dead-letter-stays"]),
     ("conservation", &["blocked-copy-dropped", "heir-ignored", "stopped-binding-skipped"]),
     ("jobs", &["burst-refilled-early", "cancelled-shown-as-done"]),
-    ("shards", &[]),
     (
         "catalogue",
         &[
@@ -23,17 +22,6 @@ pub const DRILLS: [(&str, &[&str]); 25] = [
             "zone-ignored",
             "finalize-skips-data-node",
             "ready-before-all-replicas",
-        ],
-    ),
-    (
-        "partitions",
-        &[
-            "outbox-trimmed-early",
-            "relay-repeat-stored",
-            "confirmed-before-relay",
-            "relay-overtakes-definition",
-            "backup-without-pause",
-            "partition-starved",
         ],
     ),
     (

@@ -19,6 +19,7 @@ use quorate_client::QueueInfo;
 use super::history_index::{Delivery, Op, Past, queue_of};
 use super::log::CommittedLog;
 use super::log_effects::Facts;
+use super::replay::Replay;
 use super::report::Report;
 use crate::history::{Answer, Call, What, Who};
 
@@ -36,6 +37,14 @@ pub(super) struct Checked {
     pub(super) writes: u64,
     pub(super) reads: u64,
     pub(super) deliveries: u64,
+}
+
+impl Checked {
+    pub(super) fn add(&mut self, other: Self) {
+        self.writes += other.writes;
+        self.reads += other.reads;
+        self.deliveries += other.deliveries;
+    }
 }
 
 /// Matches client operations to committed log entries.
@@ -75,8 +84,8 @@ pub(super) fn check<'a>(
 }
 
 /// Answers the contents of the reads from a replay of the log.
-pub(super) fn compare_reads(log: &CommittedLog, facts: &Facts, asked: Vec<Asked<'_>>, report: &mut Report) {
-    reads::compare(log, facts, asked, report);
+pub(super) fn compare_reads(log: &CommittedLog, replay: &Replay, asked: Vec<Asked<'_>>, report: &mut Report) {
+    reads::compare(log, replay, asked, report);
 }
 
 impl<'a> Witness<'a, '_> {
@@ -149,7 +158,8 @@ impl<'a> Witness<'a, '_> {
             self.report.safety("P7", READ, at, what);
             return None;
         }
-        self.asked.push(Asked { index, op: op.id, at, call: op.call, answer });
+        let namespace = &self.facts.namespace;
+        self.asked.push(Asked { namespace, index, op: op.id, at, call: op.call, answer });
         Some(index)
     }
 

@@ -12,11 +12,14 @@ use quorate_machine::command::{self, Settings};
 use quorate_machine::message::Message;
 use quorate_machine::read::{Counts, Peeked, Stat, State};
 use quorate_machine::versions;
+use quorate_model::hints::Hints;
 use quorate_model::naive::{Kept, Naive, Queue, Sub};
+use quorate_model::namespaces::path;
 use quorate_model::view;
 
 use crate::check::log::CommittedLog;
-use crate::check::log_effects::{Facts, Listing};
+use crate::check::log_effects::Listing;
+use crate::check::replay::Replay;
 use crate::check::report::Report;
 use crate::history::{Answer, Call, OpId};
 use crate::world::NEXT;
@@ -30,6 +33,7 @@ const PEEK_DEFAULT: usize = 20;
 
 /// A read that looked after an entry.
 pub(in crate::check) struct Asked<'a> {
+    pub(super) namespace: &'a str,
     pub(super) index: u64,
     pub(super) op: OpId,
     pub(super) at: Duration,
@@ -50,7 +54,7 @@ pub(super) fn applied_index(answer: &Answer) -> Option<u64> {
 }
 
 /// Replays the log and compares each read at its place.
-pub(super) fn compare(log: &CommittedLog, facts: &Facts, mut asked: Vec<Asked<'_>>, report: &mut Report) {
+pub(super) fn compare(log: &CommittedLog, replay: &Replay, mut asked: Vec<Asked<'_>>, report: &mut Report) {
     asked.sort_by_key(|asked| (asked.index, asked.op));
     let mut naive = Naive::default();
     naive.entry_rows = Some(quorate_simpoint::entry_rows(quorate_machine::limits::ENTRY_ROWS));
@@ -59,7 +63,7 @@ pub(super) fn compare(log: &CommittedLog, facts: &Facts, mut asked: Vec<Asked<'_
         while next <= asked.index {
             let bytes = log.get(next).and_then(|entry| entry.bytes.clone());
             if let Some(Ok(batch)) = bytes.map(|bytes| versions::read(NEXT, &bytes)) {
-                naive.follow(&batch, facts.steps(next));
+                naive.follow_with(&batch, replay.hints.get(&next).unwrap_or(&Hints::default()));
             }
             next += 1;
         }
@@ -72,13 +76,16 @@ pub(super) fn compare(log: &CommittedLog, facts: &Facts, mut asked: Vec<Asked<'_
 
 fn same(asked: &Asked<'_>, naive: &Naive) -> Result<(), String> {
     let find = |name: &str| -> Result<(&Queue, &Sub), String> {
-        let queue = naive.queues.get(name).ok_or_else(|| format!("there was no queue {name}"))?;
+        let queue = naive
+            .queues
+            .get(&path(asked.namespace, name))
+            .ok_or_else(|| format!("there was no queue {name}"))?;
         let sub = queue.subs.get("default").ok_or_else(|| format!("{name} had no default subscription"))?;
         Ok((queue, sub))
     };
     match (asked.call, asked.answer) {
         (Call::Backup, _) => Ok(()), // by its digest: see `check/backups.rs`
-        (Call::GetKv { key }, Answer::Kv(given)) => same_kv(given, naive.kv.get(key)),
+        (Call::GetKv { key }, Answer::Kv(given)) => same_kv(given, naive.kv.get(&path(asked.namespace, key))),
         (Call::Stat { queue }, Answer::Stat(given)) => {
             let (queue, sub) = find(queue)?;
             same_stat(given, &view::stat(queue, sub, naive))
@@ -208,7 +215,7 @@ fn same_message(given: &PeekedMessage, expected: &Peeked) -> Result<bool, String
         && meta.deliver_at == told_ms(stored.deliver_at_ms).map(|since| UNIX_EPOCH + since)
         && u32::from(meta.priority) == stored.priority
         && failures.eq(expected.failures.iter().map(|one| (one.time_ms, one.attempt, &one.reason)))
-        && meta.headers.iter().cloned().eq(headers))
+        && meta.headers.iter().filter(|(name, _)| name != "quorate-partition").cloned().eq(headers))
 }
 
 /// A zero stands for nothing in the machine, as it does on the wire.

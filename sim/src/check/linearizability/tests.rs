@@ -173,8 +173,8 @@ impl Day {
         replay.advance(&self.written.log, &mut report);
         assert_eq!(report.violations(), [], "the log itself is good");
         let past = Past::of(&self.story.events);
-        let (asked, _) = super::check(&past, &self.written.log, &replay.facts, &mut report);
-        super::compare_reads(&self.written.log, &replay.facts, asked, &mut report);
+        let (asked, _) = super::check(&past, &self.written.log, &replay.facts["default"], &mut report);
+        super::compare_reads(&self.written.log, &replay, asked, &mut report);
         report.violations().iter().map(ToString::to_string).collect()
     }
 

@@ -15,20 +15,27 @@ use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, Alte
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{AlterConfigsRequest, CreateTopicsRequest};
 
-use super::harness::{LOAD, NODES, OPERATOR, Outcome, Stage, ms};
+use super::harness::{LOAD, NODES, OPERATOR, Outcome, Shape, Stage, ms};
 use super::shards::{SLOW, loss, separate, settle};
 use crate::disk::Loss;
+use crate::plan::Profile;
 use crate::seed::Rng;
 use group::Member;
 use peer::{Peer, Place, topic};
 use writer::Writer;
 
+pub(super) const SHAPE: Shape = Shape { is_sharded: true, ..Shape::ONE_SHARD };
 const EVENTS: &str = "events";
 const COMPACTED: Place = ("state", 1);
 const PLAIN: Place = ("plain", 2);
 /// What each transaction writes to.
 const PLACES: [Place; 4] = [(EVENTS, 0), (EVENTS, 1), (EVENTS, 2), COMPACTED];
 const WRITERS: usize = 4;
+
+/// Only backups are delayed.
+pub(super) fn hooks() -> Profile {
+    Profile { plain: true, hooks: vec![("node/backup_cut/late".into(), 100)], ..Profile::default() }
+}
 
 #[derive(Clone, Copy, PartialEq)]
 enum Fate {

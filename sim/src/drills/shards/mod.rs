@@ -1,15 +1,12 @@
 //! Scripted scenarios (drills) for clusters with several shards, each a Raft group. An order-processing
-//! application runs in each namespace, while `invariants` checks all replicas.
+//! application runs in each namespace, while `check/catalogue.rs` checks all replicas.
 //!
-//! `chaos` injects random faults and moves replicas, `catalogue` tests stale cluster metadata, `loss` and
-//! `lost_definitions` test backup, restore and recovery, and `partitions` tests partitioned queues.
+//! `catalogue` tests stale cluster metadata. `loss` and `lost_definitions` test the recovery of shard 0, and
+//! the restore of all shards.
 
 pub(super) mod catalogue;
-pub(super) mod chaos;
-mod invariants;
 pub(super) mod loss;
 pub(super) mod lost_definitions;
-pub(super) mod partitions;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -22,7 +19,7 @@ use super::harness::{Outcome, Stage, ms};
 use super::orders::{self, Books};
 use crate::world::{ROOT, token_of};
 
-pub(super) use invariants::Invariants;
+pub(super) use crate::check::Invariants;
 
 /// A namespace in a data shard, with the workload that runs in it.
 #[derive(Clone)]

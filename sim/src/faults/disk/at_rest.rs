@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{Site, flip, parts, paths};
+use super::{Site, any_replica, flip, parts, paths};
 use crate::disk::{Bytes, Image, Loss};
 use crate::faults::Work;
 use crate::plan::{Damage, Victim};
@@ -21,8 +21,8 @@ impl AtRest {
         AtRest { node, victim, damage, loss }
     }
 
-    fn spoil(&self, image: &mut Image, rng: &mut Rng) {
-        for path in paths(self.victim, |path| image.files.contains_key(path)) {
+    fn spoil(&self, image: &mut Image, replica: &Path, rng: &mut Rng) {
+        for path in paths(replica, self.victim, |path| image.files.contains_key(path)) {
             image.damage(&path, |file| spoil(&path, file, self.damage, rng));
         }
     }
@@ -64,7 +64,8 @@ impl Work for AtRest {
         // Another fault may have started it.
         site.world.crash(self.node, self.loss);
         site.ledger.damage(self.node);
-        site.world.nodes[self.node].with_image(|image| self.spoil(image, site.rng));
+        let replica = any_replica(site, self.node);
+        site.world.nodes[self.node].with_image(|image| self.spoil(image, &replica, site.rng));
         site.ledger.let_up(site.world, self.node);
     }
 }

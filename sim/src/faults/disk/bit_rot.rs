@@ -1,7 +1,7 @@
 //! Flips bits in a running node's files, both on disk and in the page cache. In LMDB files it changes only
 //! stored values, because a corrupt B-tree could crash the simulator.
 
-use super::{Site, flip, parts, paths};
+use super::{Site, any_replica, flip, parts, paths};
 use crate::faults::Work;
 use crate::plan::Victim;
 
@@ -21,13 +21,14 @@ impl Rot {
 impl Work for Rot {
     fn begin(&mut self, site: &mut Site<'_>) -> String {
         site.ledger.damage(self.node);
+        let replica = any_replica(site, self.node);
         let node = &site.world.nodes[self.node];
         if !node.is_running() {
             return format!("{} does not run", node.name());
         }
         let medium = node.medium();
         let mut medium = medium.borrow_mut();
-        for path in paths(self.victim, |path| medium.root.join(path).exists()) {
+        for path in paths(&replica, self.victim, |path| medium.root.join(path).exists()) {
             let Some(mut file) = medium.look(&path) else { continue };
             let parts = parts(&path, &file);
             for _ in 0..self.bits {

@@ -40,20 +40,27 @@ const GENERATIONS_MAX: u64 = 4096;
 /// Nor does it make more files for its log.
 const SEGMENTS_MAX: u64 = 4096;
 
-/// The files of a victim, below the data directory: of the generations of a state the one that counts.
-fn paths(victim: Victim, exists: impl Fn(&Path) -> bool) -> Vec<PathBuf> {
+/// The directory of one of a node's replicas, below its data directory.
+fn any_replica(site: &mut Site<'_>, node: usize) -> PathBuf {
+    let shard = site.any_shard();
+    let is_held = site.world.hosts_of(shard).contains(&node);
+    quorate_storage::shard_dirs::path(Path::new(""), if is_held { shard } else { 0 })
+}
+
+/// The files of a victim in a replica's directory: of the generations of a state the one that counts.
+fn paths(replica: &Path, victim: Victim, exists: impl Fn(&Path) -> bool) -> Vec<PathBuf> {
     match victim {
         Victim::Log => {
-            let all = (1..SEGMENTS_MAX).map(|number| PathBuf::from(format!("log/segment-{number}")));
+            let all = (1..SEGMENTS_MAX).map(|number| replica.join(format!("log/segment-{number}")));
             all.filter(|path| exists(path)).collect()
         }
         Victim::State => {
             let later = (1..GENERATIONS_MAX).rev().map(|number| format!("state-0.{number}/data.mdb"));
-            let mut all = later.chain(["state-0/data.mdb".into()]).map(PathBuf::from);
+            let mut all = later.chain(["state-0/data.mdb".into()]).map(|path| replica.join(path));
             all.find(|path| exists(path)).into_iter().collect()
         }
-        Victim::OneIdentity => vec!["identity.a".into()],
-        Victim::BothIdentities => vec!["identity.a".into(), "identity.b".into()],
+        Victim::OneIdentity => vec![replica.join("identity.a")],
+        Victim::BothIdentities => vec![replica.join("identity.a"), replica.join("identity.b")],
     }
 }
 
@@ -62,7 +69,7 @@ fn parts(path: &Path, file: &[u8]) -> Vec<Range<usize>> {
     if path.extension().is_some_and(|e| e == "mdb") {
         return pages::values(file);
     }
-    if path.starts_with("log") {
+    if path.parent().is_some_and(|dir| dir.ends_with("log")) {
         return batches(file);
     }
     std::iter::once(0..file.len()).filter(|part| !part.is_empty()).collect()

@@ -31,7 +31,10 @@ impl CrashInstalling {
             let name = name.to_string_lossy().into_owned();
             name.starts_with("state-") && name.ends_with(".new")
         };
-        std::fs::read_dir(root).is_ok_and(|names| names.flatten().any(|entry| arriving(entry.file_name())))
+        site.world.shard_ids().into_iter().any(|shard| {
+            let names = std::fs::read_dir(quorate_storage::shard_dirs::path(&root, shard));
+            names.is_ok_and(|names| names.flatten().any(|entry| arriving(entry.file_name())))
+        })
     }
 }
 

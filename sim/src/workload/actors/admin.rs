@@ -15,6 +15,7 @@ use crate::workload::operations::{
 };
 use crate::workload::outbox::Outbox;
 use crate::workload::plan::{AdminPlan, ProducerPlan, QueuePlan};
+use crate::workload::site::Site;
 
 const WAIT: Duration = Duration::from_millis(300);
 
@@ -30,7 +31,11 @@ pub(super) async fn run(cx: Cx, plan: AdminPlan, mut rng: Rng) {
             1 => drop(simple::status(&cx).await),
             2 => drop(simple::list_queues(&cx).await),
             3 => drop(simple::show_queue(&cx, &name).await),
-            4 => drop(create_queue::call(&cx, rng.pick(&cx.shared.plan.queues)).await), // idempotent
+            4 => {
+                let nth = rng.below(cx.shared.plan.queues.len() as u64) as usize;
+                let there = cx.at(cx.shared.plan.site_of_queue(nth));
+                drop(create_queue::call(&there, &cx.shared.plan.queues[nth]).await); // idempotent
+            }
             5 => drop(create_queue::call(&cx, &create_queue::sample(&mut rng, "-no-name")).await),
             6 | 7 => drop(create_queue::call(&cx, &create_queue::sample(&mut rng, &name)).await),
             8 => drop(simple::delete_queue(&cx, &name).await),
@@ -43,7 +48,7 @@ pub(super) async fn run(cx: Cx, plan: AdminPlan, mut rng: Rng) {
                 let name = format!("n{}", rng.between(1, 3));
                 drop(drain::call(&cx, &name, rng.percent(30)).await);
             }
-            14 => backup::call(&cx, rng.percent(50).then_some(1 << 20)).await,
+            14 => backup::call(&cx.at(Site::whole("default")), rng.percent(50).then_some(1 << 20)).await,
             15 => drop(upkeep::call(&cx, &format!("n{}", rng.between(1, 3)), rng.percent(25)).await),
             _ => use_scratch(&cx, &mut rng, &name).await,
         }

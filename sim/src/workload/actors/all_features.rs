@@ -19,6 +19,7 @@ use crate::workload::operations::{
     update_subscription,
 };
 use crate::workload::plan::EverythingPlan;
+use crate::workload::site::Site;
 
 const WAIT: Duration = Duration::from_millis(200);
 const SUBS: [&str; 3] = ["default", "one", "two"];
@@ -43,6 +44,7 @@ pub(super) async fn run(cx: Cx, plan: EverythingPlan, mut rng: Rng) {
         let other = if queue == DEAD { &plan.queue } else { DEAD };
         // What a call answers stands in the history.
         match rng.below(40) {
+            0 if cx.shared.plan.layout.partitions > 0 && rng.percent(30) => drop(raise(&cx, queue).await),
             0 | 1 => drop(create(&cx, &mut rng, (queue, other)).await),
             2 if rng.percent(20) => drop(simple::delete_queue(&cx, queue).await),
             2..=4 => {
@@ -59,8 +61,9 @@ pub(super) async fn run(cx: Cx, plan: EverythingPlan, mut rng: Rng) {
                 }
                 _ => {
                     let (position, count) = (rng.between(1, 40), rng.between(0, 20));
-                    drop(read::call(&cx, queue, position, count).await);
-                    drop(simple::trace(&cx, queue, position).await);
+                    let there = anywhere(&cx, &mut rng);
+                    drop(read::call(&there, queue, position, count).await);
+                    drop(simple::trace(&there, queue, position).await);
                 }
             },
             6 => {
@@ -82,7 +85,7 @@ pub(super) async fn run(cx: Cx, plan: EverythingPlan, mut rng: Rng) {
                     true => Which::Id(id(&mut rng)),
                     false => Which::At(rng.between(1, 60)),
                 };
-                drop(reschedule::call(&cx, queue, message, in_ms).await);
+                drop(reschedule::call(&anywhere(&cx, &mut rng), queue, message, in_ms).await);
             }
             16 => {
                 let to = if rng.percent(30) { queue } else { other };
@@ -93,8 +96,8 @@ pub(super) async fn run(cx: Cx, plan: EverythingPlan, mut rng: Rng) {
                 let (which, how) = (which(&mut rng), (rng.percent(70), 0));
                 drop(unpark::call(&cx, queue, some_sub(&mut rng), &which, how).await);
             }
-            20 | 21 => transacting::look(&cx, &mut rng).await,
-            22..=25 => transacting::run(&cx, &mut rng, queue, &[]).await,
+            20 | 21 => transacting::look(&anywhere(&cx, &mut rng), &mut rng).await,
+            22..=25 => transacting::run(&anywhere(&cx, &mut rng), &mut rng, queue, &[]).await,
             26..=32 => publish(&cx, &mut rng, &plan.queue, &mut producer).await,
             _ => work(&cx, &mut rng, queue).await,
         }
@@ -135,7 +138,30 @@ async fn create(cx: &Cx, rng: &mut Rng, (queue, other): (&str, &str)) -> Result<
     let settings =
         QueueSettings { ttl, priorities, max_length, max_bytes, on_full, retain, routes, trace_bytes };
     let new = NewQueue { settings, default_subscription };
-    Box::pin(cx.manage(queue, "create_queue", cx.client.queues().create(queue, new))).await
+    cx.create_spread(queue, any_count(cx, rng), new).await
+}
+
+/// A number of partitions; 1 stands for none.
+fn any_count(cx: &Cx, rng: &mut Rng) -> u32 {
+    match cx.shared.plan.layout.partitions {
+        0 => 1,
+        most => rng.between(1, most.into()) as u32,
+    }
+}
+
+/// The actor, bound to any partition if the layout has some.
+fn anywhere(cx: &Cx, rng: &mut Rng) -> Cx {
+    match cx.shared.plan.layout.partitions {
+        0 => cx.clone(),
+        _ => cx.at(cx.site.at(any_count(cx, rng) - 1)),
+    }
+}
+
+/// Gives a queue all partitions. A repeated raise to fewer would take local keys from the workflows.
+async fn raise(cx: &Cx, queue: &str) -> Result<(), Answer> {
+    let queues = cx.client.queues();
+    cx.manage(queue, "repartition", queues.repartition(queue, cx.shared.plan.layout.partitions, 0, true))
+        .await
 }
 
 /// Bounds of any kind, alone and together; mostly none.
@@ -265,7 +291,12 @@ async fn work(cx: &Cx, rng: &mut Rng, queue: &str) {
     if rng.percent(60) && !hand.is_empty() {
         let some = rng.below(hand.len() as u64 + 1) as usize;
         let rest = hand.split_off(some);
-        transacting::run(cx, rng, queue, &hand).await;
+        let partition = hand.first().and_then(Delivery::partition);
+        // Now and then it has leases of several partitions, and is refused.
+        if partition.is_some() && rng.percent(90) {
+            hand.retain(|delivery| delivery.partition() == partition);
+        }
+        transacting::run(&cx.at(Site { partition, ..cx.site }), rng, queue, &hand).await;
         hand = rest;
     }
     for delivery in hand {

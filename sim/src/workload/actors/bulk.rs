@@ -77,7 +77,7 @@ async fn create(cx: &Cx, settings: SubscriptionSettings) {
     let queues = cx.client.queues();
     // What is there from before will do.
     let _ = Box::pin(cx.manage(DEAD, "create_queue", queues.create(DEAD, QueueSettings::default()))).await;
-    let _ = Box::pin(cx.manage(QUEUE, "create_queue", queues.create(QUEUE, settings))).await;
+    let _ = cx.create_spread(QUEUE, u32::MAX, settings.into()).await;
 }
 
 /// Batches large and small: a message that is a batch of its own costs more than one among many.

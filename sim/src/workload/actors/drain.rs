@@ -9,8 +9,10 @@ use quorate_client::{MessageState, Peek, Selector};
 use super::all_features::is_everything;
 use super::{Without, fill, next};
 use crate::workload::context::Cx;
+use crate::workload::flows;
 use crate::workload::operations::{ack, attach, peek, simple, unpark};
 use crate::workload::settle::settled;
+use crate::workload::site::Site;
 
 const CREDIT: u32 = 200;
 const SESSION_TIMEOUT_MS: u64 = 10_000;
@@ -18,17 +20,34 @@ const HANDFUL: usize = 100;
 const WAIT: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Ends when all is empty.
+/// Empties every site, and serves the workflows until the run ends.
 pub(crate) async fn run(cx: Cx) {
+    let plan = &cx.shared.plan;
+    let draining = async {
+        join_all(plan.sites().into_iter().map(|site| empty_site(cx.at(site)))).await;
+        cx.shared.set_drained();
+    };
+    let serving = async {
+        if plan.layout.has_flows {
+            flows::serve(&cx.at(Site::whole(plan.layout.home()))).await;
+        }
+    };
+    futures::join!(Box::pin(draining), Box::pin(serving));
+}
+
+async fn empty_site(cx: Cx) {
+    let is_here = |name: &String| match cx.shared.plan.find_queue(name) {
+        Some(site) => site == cx.site,
+        None => cx.site.partition.is_none() && !flows::is_flow(name),
+    };
     loop {
         if let Ok(queues) = simple::list_queues(&cx).await {
-            let names = queues.into_iter().map(|queue| queue.name);
+            let names = queues.into_iter().map(|queue| queue.name).filter(is_here);
             // Delayed, parked and paused messages have nobody to wait for.
             let (others, names): (Vec<String>, Vec<String>) = names.partition(|name| is_everything(name));
             join_all(others.iter().map(|name| simple::delete_queue(&cx, name))).await;
             join_all(names.iter().map(|name| empty(&cx, name))).await;
             if all_empty(&cx, &names).await {
-                cx.shared.set_drained();
                 return;
             }
         }

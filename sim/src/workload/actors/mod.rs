@@ -52,6 +52,7 @@ pub(crate) fn live(
         Role::Scheduling(plan) => Box::pin(scheduling::run(cx, plan, rng)),
         Role::Routing(every_ms) => Box::pin(routing::run(cx, every_ms, rng)),
         Role::Copying(plan) => Box::pin(copying::run(cx, plan, rng)),
+        Role::Flows(duty) => Box::pin(super::flows::run(cx, duty, rng)),
     }
 }
 

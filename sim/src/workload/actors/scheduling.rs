@@ -17,10 +17,7 @@ pub(super) async fn run(cx: Cx, plan: SchedulingPlan, mut rng: Rng) {
     while !cx.stopping() {
         match rng.below(10) {
             // What is due before the queue is there waits for it.
-            0 => {
-                let queues = cx.client.queues();
-                drop(cx.manage(QUEUE, "create_queue", queues.create(QUEUE, QueueSettings::default())).await);
-            }
+            0 => drop(cx.create_spread(QUEUE, u32::MAX, QueueSettings::default().into()).await),
             // A name is never used again: its first time could be the last one of its former schedule.
             1..=3 if names.len() < SCHEDULES_MAX => {
                 names.push(format!("s{}", cx.shared.next_body()));

@@ -55,6 +55,10 @@ pub(super) async fn run(cx: &Cx, rng: &mut Rng, queue: &str, hand: &[Delivery]) 
             transaction = transaction.route_raw(message.subject(subject));
             continue;
         }
+        if cx.site.partition.is_some() && rng.percent(15) {
+            transaction = transaction.publish_via("", message.subject(queue), "");
+            continue;
+        }
         // Now and then to a queue that may not be there.
         let to = if rng.percent(85) { queue.to_owned() } else { format!("model-{}", rng.below(4)) };
         transaction = transaction.publish(&cx.client.raw_queue(to), message);

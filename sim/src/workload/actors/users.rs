@@ -31,9 +31,9 @@ pub(super) async fn run(cx: Cx, plan: UsersPlan, mut rng: Rng) {
         match rng.below(32) {
             // The first one closes the cluster to everybody without a token.
             0 | 1 => drop(simple::create_user(&cx, ROOT, vec![Grant::admin()]).await),
-            2 | 3 => drop(simple::create_user(&cx, GUEST, vec![some_grant(&mut rng)]).await),
+            2 | 3 => drop(simple::create_user(&cx, GUEST, vec![some_grant(&cx, &mut rng)]).await),
             4..=9 => {
-                let (grant, gives) = (some_grant(&mut rng), rng.percent(65));
+                let (grant, gives) = (some_grant(&cx, &mut rng), rng.percent(65));
                 drop(update_user::call(&cx, GUEST, grant, gives).await);
             }
             10 => drop(simple::delete_user(&cx, GUEST).await),
@@ -64,9 +64,9 @@ pub(super) async fn run(cx: Cx, plan: UsersPlan, mut rng: Rng) {
     }
 }
 
-fn some_grant(rng: &mut Rng) -> Grant {
+fn some_grant(cx: &Cx, rng: &mut Rng) -> Grant {
     let pattern = rng.pick(&[QUEUE, "*", "model-*", "other"]).to_string();
-    let namespace = rng.pick(&["default", "default", SHOP, "*"]).to_string();
+    let namespace = rng.pick(&[cx.site.namespace, cx.site.namespace, SHOP, "*"]).to_string();
     Grant { namespace, ..Grant::queue(pattern, [*rng.pick(&PERMISSIONS)]) }
 }
 
@@ -94,7 +94,7 @@ async fn tap(cx: &Cx, guest: &Cx, rng: &mut Rng) -> Result<(), Answer> {
     let needed = [Permission::Publish, Permission::Peek, Permission::Manage];
     drop(simple::create_user(cx, ROOT, vec![Grant::admin()]).await);
     drop(simple::create_user(cx, GUEST, Vec::new()).await);
-    update_user::call(cx, GUEST, Grant::queue("model-tap*", needed), true).await?;
+    update_user::call(cx, GUEST, tap_grant(cx, &needed), true).await?;
     cx.manage(COPIES, "create_queue", cx.client.queues().create(COPIES, QueueSettings::default())).await?;
     let settings =
         QueueSettings { max_length: Some(1), on_full: Some(OnFull::DropOldest), ..Default::default() };
@@ -104,13 +104,17 @@ async fn tap(cx: &Cx, guest: &Cx, rng: &mut Rng) -> Result<(), Answer> {
     guest.manage(TAPPED, "create_queue", guest.client.queues().create(TAPPED, new)).await?;
     for lost in [None, None, Some(*rng.pick(&needed))] {
         if let Some(lost) = lost {
-            update_user::call(cx, GUEST, Grant::queue("model-tap*", [lost]), false).await?;
+            update_user::call(cx, GUEST, tap_grant(cx, &[lost]), false).await?;
         }
         let publish =
             cx.client.transaction().publish(&cx.client.raw_queue(TAPPED), Bytes::from_static(b"tapped"));
         cx.manage(TAPPED, "transact", Box::pin(publish.commit())).await?;
     }
     Ok(())
+}
+
+fn tap_grant(cx: &Cx, permissions: &[Permission]) -> Grant {
+    Grant { namespace: cx.site.namespace.into(), ..Grant::queue("model-tap*", permissions.iter().copied()) }
 }
 
 /// What a user does who may not always.

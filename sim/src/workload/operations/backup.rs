@@ -1,24 +1,32 @@
-//! Takes a backup, verifies that it is readable, and records its log index and state hash for later checking.
+//! Takes a backup, verifies that it is readable, and records the log index and state hash of each shard.
 
-use quorate_storage::backup::Reader;
+use quorate_storage::backup::{Piece, Reader};
 
-use crate::history::{Answer, Call};
+use crate::history::{Answer, Backup, Call};
+use crate::interpose;
 use crate::workload::context::Cx;
 
 /// Takes it.
 pub(crate) async fn call(cx: &Cx, bytes_per_second: Option<u64>) {
+    let began = interpose::elapsed();
     let op = cx.invoke(Call::Backup);
     let read = async {
         let mut backup = cx.bounded(cx.client.cluster().backup(bytes_per_second)).await?;
         let bad = |why: quorate_storage::Error| Answer::BadBackup(why.to_string());
         let mut reader = Reader::default();
+        let mut sections = Vec::new();
         while let Some(bytes) = cx.bounded(backup.next()).await? {
-            reader.push(&bytes).map_err(bad)?;
+            for piece in reader.pieces(&bytes).map_err(bad)? {
+                if let Piece::End(section) = piece {
+                    sections.push(section.head);
+                }
+            }
             if cx.stopping() {
                 return Err(Answer::NotDone("the work is over".into()));
             }
         }
         let head = reader.finish().map_err(bad)?.head;
+        cx.shared.history.add_backup(Backup { began, ended: interpose::elapsed(), sections });
         Ok(Answer::BackedUp { index: head.last.index, digest: head.digest })
     };
     let (Ok(answer) | Err(answer)) = read.await;

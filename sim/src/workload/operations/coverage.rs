@@ -14,14 +14,14 @@ const USED: &[(&str, &[&str])] = &[
     ("rpc Members", &["members"]),
     ("rpc Status", &["status"]),
     ("rpc Diagnose", &[]),   // no part of the state: in `drills/`
-    ("rpc Recover", &[]),    // loses what was acknowledged: in `drills/`
+    ("rpc Recover", &[]),    // in `operator.rs`
     ("rpc Occupy", &[]),     // no part of the state: the gateway calls it in `drills/amqp`
     ("rpc SetOptions", &[]), // in `drills/jobs.rs`, like the next two
     ("rpc MessageStatus", &[]),
     ("Op::SetSubOptions", &[]),
     ("rpc Locate", &[]),       // the client learns shards from errors
-    ("rpc RefoundShard", &[]), // loses what was acknowledged: in `tests/blackbox/shards/`
-    ("rpc Shards", &[]),       // in `drills/shards/`, like the next seven
+    ("rpc RefoundShard", &[]), // in `operator.rs`
+    ("rpc Shards", &[]),       // in `operator.rs` or `drills/shards/`, like the next seven
     ("rpc MoveShard", &[]),
     ("rpc SetBalancing", &[]),
     ("rpc SetLeaving", &[]),
@@ -29,7 +29,7 @@ const USED: &[(&str, &[&str])] = &[
     ("Op::PlaceNamespace", &[]),
     ("Op::ClosePlacement", &[]),
     ("Op::SyncCatalogue", &[]),
-    ("rpc AddPartitions", &[]), // in `drills/shards/partitions/`, like the next four
+    ("rpc AddPartitions", &[]), // in `operator.rs` and `flows/`, like the next four
     ("rpc Repartition", &[]),
     ("Op::PartitionQueue", &[]),
     ("Op::Relay", &[]),

@@ -44,6 +44,9 @@ pub(crate) async fn call(cx: &Cx, queue: &QueuePlan) -> Result<(), Answer> {
         max_deaths: if is_keyed(&queue.name) { Some(DEATHS_MAX) } else { cx.shared.plan.max_deaths },
         ..SubscriptionSettings::default()
     };
+    if cx.site.partition.is_some() {
+        return cx.create_spread(&queue.name, u32::MAX, settings.into()).await;
+    }
     let queues = cx.client.queues();
     let work = queues.create(&queue.name, settings);
     cx.call(call, work, |created| Answer::Created(Box::new(created.clone()))).await.map(drop)

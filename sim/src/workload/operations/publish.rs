@@ -28,7 +28,9 @@ pub(crate) async fn call(
     let session = open.producer.session().to_owned();
     let op = cx.invoke(Call::Publish { session, queue: open.queue.clone(), body, bytes });
     let place = outbox.borrow_mut().push(letter);
-    let pending = match cx.bounded(open.producer.send(body::message(&open.queue, body, bytes))).await {
+    let mut message = body::message(&open.queue, body, bytes);
+    message.meta.set_partition(cx.site.partition);
+    let pending = match cx.bounded(open.producer.send(message)).await {
         Ok(pending) => pending,
         Err(answer) => {
             // It was not handed in, because the producer had failed before: what it says of the cluster was

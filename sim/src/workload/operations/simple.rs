@@ -10,6 +10,7 @@ use quorate_client::{
 use super::open_producer::Open;
 use super::{Consumer, Delivery};
 use crate::history::{Answer, Call};
+use crate::plan::Spread;
 use crate::workload::context::Cx;
 use crate::world::{NEXT, token_of};
 
@@ -37,7 +38,13 @@ pub(crate) async fn close_producer(cx: &Cx, open: Open) -> Result<(), Answer> {
 
 /// Creates a namespace.
 pub(crate) async fn create_namespace(cx: &Cx, name: &str, quotas: Quotas) -> Result<(), Answer> {
-    cx.manage("", "create_namespace", cx.client.namespaces().create(name, quotas)).await
+    let namespaces = cx.client.namespaces();
+    match cx.shared.plan.layout.spread {
+        Spread::DataShards => {
+            cx.manage("", "create_namespace", namespaces.create_partitioned(name, quotas, 1)).await
+        }
+        _ => cx.manage("", "create_namespace", namespaces.create(name, quotas)).await,
+    }
 }
 
 /// Adds a token of a user: the one that everybody here knows, under another name.
@@ -118,6 +125,7 @@ pub(crate) async fn list_producers(cx: &Cx) -> Result<(), Answer> {
 /// Lists the queues. Not in the log, and the client does not say which entry's state it saw: between
 /// invocation and return.
 pub(crate) async fn list_queues(cx: &Cx) -> Result<Vec<QueueInfo>, Answer> {
+    let cx = cx.exact();
     let queues = cx.client.queues();
     cx.call(Call::ListQueues, queues.list(), |queues| Answer::Listed(queues.clone())).await
 }

@@ -11,19 +11,22 @@ use quorate_machine::command::ShardEntry;
 use quorate_machine::read;
 use quorate_node::shards::Shard;
 
-use crate::drills::harness::{Outcome, ms};
 use crate::world::{NodeHost, World};
 
-const LOOK_INTERVAL: Duration = ms(10);
+type Outcome = Result<(), String>;
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 /// A deletion is judged this much later, when its removal has certainly been seen.
-const JUDGED_AFTER: Duration = ms(2000);
+const JUDGED_AFTER: Duration = Duration::from_secs(2);
 
 /// A Raft group: its shard and its cluster id.
 type Group = (u32, [u8; 16]);
 
-/// What the running nodes have shown so far. A drill that loses data starts it anew.
+/// What the running nodes have shown so far. A loss of data starts it anew.
 #[derive(Default)]
-pub(in crate::drills) struct Invariants {
+pub(crate) struct Invariants {
+    /// Whether nodes are removed, so that shards may shrink.
+    may_shrink: bool,
     looked_at: Duration,
     catalogues: BTreeMap<u64, Catalogue>,
     /// The group that the catalogue first named for each shard.
@@ -55,7 +58,11 @@ struct Life {
 }
 
 impl Invariants {
-    pub(in crate::drills) fn look(&mut self, world: &World) -> Outcome {
+    pub(crate) fn new(may_shrink: bool) -> Self {
+        Self { may_shrink, ..Self::default() }
+    }
+
+    pub(crate) fn look(&mut self, world: &World) -> Outcome {
         let now = world.elapsed();
         if now < self.looked_at + LOOK_INTERVAL {
             return Ok(());
@@ -117,7 +124,8 @@ impl Invariants {
         let seen = self.groups.entry((id, shard.replica.me().cluster_id)).or_default();
         let (index, progress) =
             (state.applied().last.map_or(0, |it| it.index), read::catalogue_progress(&state));
-        let progress = progress.map_err(|e| e.to_string())?;
+        // A damaged row is the storage's to report.
+        let Ok(progress) = progress else { return Ok(()) };
         seen.applied = seen.applied.max(index);
         let (now, before) =
             ((progress.begun, progress.steps), seen.copies.range(..=index).next_back().map(|it| *it.1));
@@ -131,7 +139,7 @@ impl Invariants {
         if !progress.is_whole() || progress.complete == 0 {
             return Ok(());
         }
-        let copy = read::catalogue(&state).map_err(|e| e.to_string())?;
+        let Ok(copy) = read::catalogue(&state) else { return Ok(()) };
         for entry in copy.layout.shards.iter().filter(|entry| !entry.cluster_id.is_empty() && !entry.was_lost)
         {
             if *self.founded.entry(entry.id).or_insert_with(|| entry.cluster_id.clone()) != entry.cluster_id {
@@ -161,7 +169,7 @@ impl Invariants {
         }
         let (before, now) = (seen.voters.1, membership.target().len());
         seen.voters = (membership.index(), now);
-        if now < before.min(3) {
+        if now < before.min(3) && !self.may_shrink {
             Err(format!("shard {id} went from {before} voters to {now}"))
         } else {
             Ok(())

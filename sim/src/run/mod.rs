@@ -1,8 +1,12 @@
 //! Runs the whole simulation for one seed and reports whether it passed.
 //!
-//! Clients send requests while faults are injected. Then all faults end, and within a time limit every
-//! recoverable node must serve requests, the queues must be emptied and the replicas must agree. Finally, all
-//! recorded client calls are checked.
+//! An operator prepares the seed's layout. Clients send requests while faults are injected. Then all faults
+//! end, and within a time limit every recoverable node must serve requests, the queues must be emptied and
+//! the replicas must agree. Finally, all recorded client calls are checked.
+
+mod endings;
+mod settled;
+mod waits;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -14,16 +18,18 @@ use std::time::Duration;
 use quorate_simpoint::Bug;
 use twox_hash::XxHash3_64;
 
-use crate::check::{Bounds, Checker, is_little};
+use crate::check::{Bounds, Checker, Invariants, is_little};
 use crate::disk::Loss;
-use crate::faults::{Faults, leader};
+use crate::faults::Faults;
 use crate::history::{Event, History};
 use crate::interpose::{self, NotInterposed};
-use crate::plan::{Plan, Profile};
+use crate::operator::Operator;
+use crate::plan::{Kind, Plan, Profile};
 use crate::probe::Points;
 use crate::seed::Rng;
 use crate::summary::{Counts, Figures, Summary, Verdict};
 use crate::violation::{Sort, Violation};
+use crate::workload::flows::Book;
 use crate::workload::{Workload, WorkloadPlan};
 use crate::world::World;
 
@@ -31,12 +37,8 @@ use crate::world::World;
 const WORK_ON_MAX: Duration = Duration::from_secs(120);
 /// How often it is looked whether they have done enough.
 const WORK_ON_STEP: Duration = Duration::from_secs(5);
-/// After the heal, every node that may come back serves within this.
-const CONVERGE_MAX: Duration = Duration::from_secs(30);
-/// After that, the work is drained within this.
+/// At the end, the work is drained within this.
 const DRAIN_MAX: Duration = Duration::from_secs(120);
-/// After that, all nodes have applied the same within this.
-const SETTLE_MAX: Duration = Duration::from_secs(20);
 /// The percentage of seeds in which `buggify` hooks may fire.
 const ODD_PERCENT: u64 = 60;
 /// Events of the history that are shown around a violation.
@@ -113,7 +115,11 @@ struct Run {
     points: Rc<Points>,
     _scope: quorate_simpoint::Scope,
     faults: Faults,
+    operator: Operator,
     workload: Workload,
+    book: Book,
+    /// The name of the ending, once it has begun.
+    ending: Option<&'static str>,
     late: Vec<Violation>,
     trace: Rc<RefCell<XxHash3_64>>,
 }
@@ -159,7 +165,10 @@ impl Run {
         for id in 0..world.nodes.len() {
             world.start(id);
         }
-        let workload = Workload::start(work, &mut world, &history);
+        let workload = Workload::new(work, &history);
+        let book = workload.book();
+        book.open().local_joins = (!plan.joins_span_partitions()).then_some(plan.layout.partitions.max(1));
+        let operator = Operator::start(&plan.layout, &book, &mut world, &history);
         Run {
             seed: options.seed,
             plan,
@@ -169,37 +178,67 @@ impl Run {
             points,
             _scope: scope,
             faults,
+            operator,
             workload,
+            book,
+            ending: None,
             late: Vec::new(),
             trace,
         }
     }
 
     fn go(&mut self) -> Result<(), Stop> {
-        while self.world.elapsed() < self.plan.duration {
-            self.faults.step(&mut self.world, &self.history);
-            self.workload.step(&mut self.world);
-            self.step()?;
-        }
-        self.points.calm();
-        self.faults.heal(&mut self.world, &self.history);
-        self.until(CONVERGE_MAX, "recovery", "every node that may come back serves", |run| run.is_whole())?;
+        self.set_up()?;
+        self.workload.start(&mut self.world);
+        self.pass(self.plan.duration)?;
+        self.heal()?;
+        self.play_the_ending()?;
         self.work_on()?;
         self.workload.quiesce(&mut self.world);
         self.until(DRAIN_MAX, "drain", "all work is drained", |run| run.workload.is_drained())?;
+        self.catch_up()?;
+        self.await_arrivals()?;
+        let most = self.settle_max();
         let same = "all nodes have applied the same";
-        let is_same = |run: &Self| run.is_whole() && run.is_settled();
-        self.until(SETTLE_MAX, "convergence", same, is_same)?;
-        let whole = "whoever runs is a member with a vote, and no change of members is under way";
-        self.until(SETTLE_MAX, "members", whole, |run| run.is_whole() && run.has_members())?;
+        let is_same = |run: &Self| run.is_whole() && settled::have_applied_the_same(&run.world);
+        self.until(most, "convergence", same, is_same)?;
+        self.await_members()?;
         let compared = "the leader has found that every running member has its digest";
-        self.until(SETTLE_MAX, "agreement", compared, |run| run.is_whole() && run.has_compared())?;
+        self.until(most, "agreement", compared, |run| run.is_whole() && settled::have_compared(&run.world))?;
         // The leader may have written more entries during these waits, and the last checks compare all nodes.
-        self.until(SETTLE_MAX, "convergence", same, is_same)?;
+        self.until(most, "convergence", same, is_same)?;
         self.late.append(&mut self.faults.violations(&self.world));
         self.judge_the_clients();
         self.checker.borrow_mut().finish(&self.world);
         Ok(())
+    }
+
+    /// The faults wait for this, because their plan's time begins with their first step.
+    fn set_up(&mut self) -> Result<(), Stop> {
+        if !self.plan.layout.needs_setup() {
+            return Ok(());
+        }
+        self.watch_the_catalogue();
+        self.await_setup(Self::is_whole)?;
+        self.operator.set_up(Rng::new(self.seed, "setup"));
+        self.await_setup(|run| run.operator.is_idle() && settled::has_members(&run.world))
+    }
+
+    fn watch_the_catalogue(&self) {
+        let may_shrink = self.plan.kinds.contains(&Kind::Remove);
+        self.checker.borrow_mut().catalogue =
+            self.plan.layout.is_sharded().then(|| Invariants::new(may_shrink));
+    }
+
+    fn heal(&mut self) -> Result<(), Stop> {
+        self.points.calm();
+        self.faults.heal(&mut self.world, &self.history);
+        self.await_nodes()?;
+        self.operator.lift_quotas();
+        if self.plan.layout.is_sharded() && self.plan.kinds.contains(&Kind::Remove) {
+            self.operator.keep_nodes(self.world.nodes.iter().map(|node| node.name()).collect());
+        }
+        self.await_operator()
     }
 
     /// Where clients have little to do, or faults left them little time, they go on without faults until
@@ -208,15 +247,28 @@ impl Run {
         let end = self.world.elapsed() + WORK_ON_MAX;
         while self.history.look(|events| is_little(events, self.plan.duration)) && self.world.elapsed() < end
         {
-            let next = self.world.elapsed() + WORK_ON_STEP;
-            while self.world.elapsed() < next {
-                // A node may still end of an earlier fault, and must be started again.
-                self.faults.step(&mut self.world, &self.history);
-                self.workload.step(&mut self.world);
-                self.step()?;
-            }
+            self.pass(WORK_ON_STEP)?;
         }
         Ok(())
+    }
+
+    /// Lets everybody work for a while.
+    fn pass(&mut self, time: Duration) -> Result<(), Stop> {
+        let end = self.world.elapsed() + time;
+        while self.world.elapsed() < end {
+            self.step_all()?;
+        }
+        Ok(())
+    }
+
+    /// The faults take part after the heal too: a node may still end of one, and must be started again.
+    fn step_all(&mut self) -> Result<(), Stop> {
+        self.faults.step(&mut self.world, &self.history);
+        for request in self.faults.take_requests() {
+            self.operator.act(request, &self.world);
+        }
+        self.workload.step(&mut self.world);
+        self.step()
     }
 
     /// A tick, and what is checked at every tick.
@@ -231,37 +283,16 @@ impl Run {
             checker.held(bounds, self.world.net.name(host), component, held, at);
         });
         checker.tick(&self.world);
-        if checker.violations().is_empty() { Ok(()) } else { Err(Stop::Violated) }
-    }
-
-    /// Goes on until something is true; a liveness violation if that takes too long.
-    fn until(
-        &mut self,
-        most: Duration,
-        check: &'static str,
-        what: &str,
-        is_true: impl Fn(&Self) -> bool,
-    ) -> Result<(), Stop> {
-        let end = self.world.elapsed() + most;
-        while !is_true(self) {
-            if self.world.elapsed() >= end {
-                let what = format!("after {} s it is not so that {what}; {}", most.as_secs(), self.phases());
-                let at = self.world.elapsed();
-                let mut found = self.faults.violations(&self.world);
-                self.late.append(&mut found);
-                self.late.push(Violation { sort: Sort::Liveness, promise: "P8", check, what, at });
-                return Err(Stop::Violated);
-            }
-            self.faults.step(&mut self.world, &self.history);
-            self.workload.step(&mut self.world);
-            self.step()?;
-        }
-        Ok(())
+        let is_clean = checker.violations().is_empty() && self.book.open().violations().is_empty();
+        if is_clean { Ok(()) } else { Err(Stop::Violated) }
     }
 
     /// What only those who called could see.
     fn judge_the_clients(&mut self) {
         let (stats, at) = (self.workload.stats(), self.world.elapsed());
+        for (check, count) in self.book.open().by_check() {
+            self.checker.borrow_mut().count(&check, count);
+        }
         if stats.damaged > 0 {
             let what = format!("{} deliveries were not what was published", stats.damaged);
             self.late.push(Violation { sort: Sort::Safety, promise: "P2", check: "bodies", what, at });
@@ -277,51 +308,11 @@ impl Run {
         nodes.filter(|(id, _)| !self.faults.is_out(*id)).all(|(_, node)| node.is_running())
     }
 
-    fn is_settled(&self) -> bool {
-        let shards = self.world.nodes.iter().filter_map(|node| node.shard());
-        let applied: BTreeSet<_> = shards.map(|shard| shard.state().applied().last).collect();
-        applied.len() == 1
-    }
-
-    /// What every running node knows of the members is in force, and names each running node once, as a
-    /// voter.
-    fn has_members(&self) -> bool {
-        let running: Vec<_> = self.world.nodes.iter().filter(|node| node.is_running()).collect();
-        running.iter().filter_map(|node| node.shard()).all(|shard| {
-            let membership = shard.replica.membership();
-            membership.committed
-                && !membership.is_joint()
-                && running.iter().all(|node| {
-                    let of_name: Vec<_> = membership.named(&node.name()).map(|member| member.id).collect();
-                    matches!(of_name[..], [id] if membership.is_voter(id))
-                })
-        })
-    }
-
-    /// The replicas compare their states by themselves, not only here.
-    fn has_compared(&self) -> bool {
-        let Some(leader) = leader(&self.world) else { return false };
-        let Some(shard) = self.world.nodes[leader].shard() else { return false };
-        let (membership, agreed) = (shard.replica.membership(), shard.replica.agreed());
-        let others =
-            self.world.nodes.iter().enumerate().filter(|(id, node)| *id != leader && node.is_running());
-        others
-            .flat_map(|(_, node)| membership.named(&node.name()).map(|m| m.id).collect::<Vec<_>>())
-            .all(|id| agreed.contains_key(&id))
-    }
-
-    fn phases(&self) -> String {
-        let each = self.world.nodes.iter().map(|node| {
-            let applied = node.shard().and_then(|shard| shard.state().applied().last);
-            format!("{} {:?} applied {:?}", node.name(), node.phase(), applied.map(|id| id.index))
-        });
-        each.collect::<Vec<_>>().join(", ")
-    }
-
     fn finish(mut self, stop: Option<Stop>, whole_history: bool) -> Finished {
         let simulated = self.world.elapsed();
         let data = self.data_hash();
         let mut violations = self.checker.borrow().violations().to_vec();
+        violations.extend_from_slice(self.book.open().violations());
         violations.append(&mut self.late);
         let mut summary = Summary {
             seed: self.seed,
@@ -368,6 +359,7 @@ impl Run {
                 .faults
                 .stats()
                 .into_iter()
+                .chain(self.ending.map(|name| (name, 1)))
                 .chain(checks.upgraded.then_some(("upgrade-finalized", 1)))),
             odd: self.points.fired(),
         }

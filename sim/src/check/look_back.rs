@@ -1,0 +1,71 @@
+//! Judges the client history at the end of a run. Each namespace and partition has its own positions and its
+//! own place in one shard's log, so each is judged alone.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::history_index::Past;
+use super::shard::Applying;
+use super::{Checker, backups, blackbox, coverage, lease_expiry, linearizability};
+use crate::history::Event;
+
+impl Checker {
+    pub(super) fn look_back(&mut self) {
+        let history = Rc::clone(&self.history);
+        let mut sites = history.by_site();
+        // An operator who gives up data takes back what clients were told.
+        for (site, events) in &mut sites {
+            let lost_at =
+                self.groups.values().find(|group| group.holds(site)).and_then(|group| group.lost_at);
+            events.retain(|event| lost_at.is_none_or(|lost_at| event.at < lost_at));
+        }
+        let pasts: BTreeMap<&str, Past<'_>> =
+            sites.iter().map(|(site, events)| (&**site, Past::of(events))).collect();
+        self.witness(&pasts);
+        for past in pasts.values() {
+            blackbox::check(past, &mut self.report);
+            coverage::by_check(past).into_iter().for_each(|(check, count)| self.count(&check, count));
+        }
+        history.look(|events| self.judge_whole(events));
+    }
+
+    /// Holds every answer against the log of its shard.
+    fn witness(&mut self, pasts: &BTreeMap<&str, Past<'_>>) {
+        let mut handed = 0;
+        for group in self.groups.values().filter(|group| group.replay.is_complete(&group.log)) {
+            let Applying { log, replay, .. } = group;
+            let mut reads = Vec::new();
+            for (site, past) in pasts.iter().filter(|(site, _)| group.holds(site)) {
+                let facts = &replay.facts[*site];
+                let (asked, checked) = linearizability::check(past, log, facts, &mut self.report);
+                reads.extend(asked);
+                self.witnessed.add(checked);
+                handed += lease_expiry::check(past, log, facts, &mut self.report);
+            }
+            linearizability::compare_reads(log, replay, reads, &mut self.report);
+        }
+        self.count("handed-over", handed);
+    }
+
+    fn judge_whole(&mut self, events: &[Event]) {
+        self.shortages.check(events, &mut self.report);
+        backups::check_readable(events, &mut self.report);
+        // Only the last group of a shard has served.
+        let mut groups = Vec::from_iter(&self.groups);
+        groups.sort_by_key(|(_, group)| group.log.get(group.log.first()).map(|entry| entry.at));
+        let logs = groups.iter().map(|(id, group)| (id.shard, &group.log)).collect();
+        let lost_at = self.groups.values().filter_map(|group| group.lost_at).min().unwrap_or(Duration::MAX);
+        let mut taken = self.history.backups();
+        taken.retain(|backup| backup.ended < lost_at);
+        taken.iter().for_each(|backup| backups::check(backup, &logs, &self.relays, &mut self.report));
+        self.count("backup", taken.len() as u64);
+    }
+}
+
+impl Applying {
+    /// Whether it has stored this namespace or partition.
+    fn holds(&self, site: &str) -> bool {
+        self.replay.facts.contains_key(site)
+    }
+}

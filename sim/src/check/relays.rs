@@ -1,0 +1,221 @@
+//! Checks what no single shard can: a partition takes each relayed message once and unchanged, its source
+//! keeps it until then, and all partitions of a queue have the same definition.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_machine::command::{Cargo, Definition};
+use quorate_model::naive::Naive;
+use quorate_model::namespaces::{parts, stored};
+use quorate_model::partitions::{Movement, Parcel, partition, plain};
+
+use super::report::Report;
+
+const ONCE: &str = "relayed-once";
+const DEFINITIONS: &str = "same-definition";
+
+/// An entry of a shard's log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Place {
+    pub(super) shard: u32,
+    pub(super) index: u64,
+}
+
+/// A message on its way to one partition.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Trip {
+    namespace: String,
+    source: u32,
+    number: u64,
+    target: u32,
+}
+
+/// The entries that moved it.
+#[derive(Debug)]
+struct Stops {
+    message: Bytes,
+    sent: Place,
+    taken: Option<Place>,
+    is_stored: bool,
+    trimmed: Option<Place>,
+}
+
+/// All messages that were sent to another partition.
+#[derive(Default)]
+pub(super) struct Relays {
+    trips: BTreeMap<Trip, Stops>,
+    /// The partitions, as `namespace@partition`, that have lost data and are no longer followed.
+    lost: Vec<String>,
+    /// How many messages were taken.
+    pub(super) taken: u64,
+}
+
+fn trips(number: u64, parcel: &Parcel) -> impl Iterator<Item = (Trip, &Bytes)> {
+    let way = &parcel.way;
+    let trip = |number, target| Trip { namespace: way.namespace.clone(), source: way.source, number, target };
+    let each =
+        move |target| (number..).zip(&parcel.messages).map(move |(number, it)| (trip(number, target), it));
+    parcel.targets.clone().flat_map(each)
+}
+
+impl Relays {
+    pub(super) fn lose(&mut self, namespace: &str) {
+        self.lost.push(format!("{}@{}", plain(namespace), partition(namespace)));
+    }
+
+    fn is_lost(&self, namespace: &str, partition: u32) -> bool {
+        !self.lost.is_empty() && self.lost.contains(&format!("{namespace}@{partition}"))
+    }
+
+    /// Takes up what all shards did in one tick.
+    pub(super) fn add(&mut self, mut movements: Vec<(Place, Movement)>, at: Duration, report: &mut Report) {
+        // The shards are replayed one after the other, not in the order of time.
+        movements.sort_by_key(|(_, movement)| match movement {
+            Movement::Sent { .. } => 0,
+            Movement::Taken { .. } => 1,
+            Movement::Trimmed { .. } => 2,
+        });
+        for (place, movement) in movements {
+            if let Err(what) = self.follow(place, movement) {
+                report.safety("P1", ONCE, at, what);
+            }
+        }
+    }
+
+    fn follow(&mut self, place: Place, movement: Movement) -> Result<(), String> {
+        match movement {
+            Movement::Sent { number, parcel } => {
+                for (trip, message) in trips(number, &parcel) {
+                    let message = message.clone();
+                    self.trips.insert(
+                        trip,
+                        Stops { message, sent: place, taken: None, is_stored: false, trimmed: None },
+                    );
+                }
+            }
+            Movement::Taken { target, source, .. } if self.is_lost(plain(&target), source) => {}
+            Movement::Taken { target, source, number, message, is_discarded } => {
+                let trip =
+                    Trip { namespace: plain(&target).into(), source, number, target: partition(&target) };
+                let stops = self.trips.get_mut(&trip).filter(|stops| stops.message == message);
+                let stops = stops.ok_or_else(|| format!("{place:?} takes {trip:?}, which was never sent"))?;
+                if stops.is_stored && !is_discarded {
+                    return Err(format!("{trip:?} was taken at {:?}, and again at {place:?}", stops.taken));
+                }
+                stops.taken.get_or_insert(place);
+                stops.is_stored |= !is_discarded;
+                self.taken += 1;
+            }
+            Movement::Trimmed { number, parcel } => {
+                for (trip, _) in trips(number, &parcel) {
+                    let is_lost = self.is_lost(&trip.namespace, trip.target);
+                    let Some(stops) = self.trips.get_mut(&trip).filter(|_| !is_lost) else { continue };
+                    stops.trimmed = Some(place);
+                    if stops.taken.is_none() {
+                        return Err(format!("{place:?} deletes {trip:?}, which its target has not taken"));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Describes a message that a backup of the shards at these indexes would lose or repeat.
+    pub(super) fn torn_by(&self, cut: &BTreeMap<u32, u64>) -> Option<String> {
+        let is_in = |place: &Place| cut.get(&place.shard).is_some_and(|last| place.index <= *last);
+        self.trips.iter().find_map(|(trip, stops)| {
+            let is_taken = stops.taken.as_ref().is_some_and(is_in);
+            match stops.trimmed.as_ref().is_some_and(is_in) {
+                true if !is_taken => Some(format!("it has {trip:?} in neither partition")),
+                _ if is_taken && !is_in(&stops.sent) => Some(format!("it has {trip:?} only in its target")),
+                _ => None,
+            }
+        })
+    }
+}
+
+/// Once partition 0 has no definition in transit, every partition has its definitions and no others. Returns
+/// how many were compared.
+pub(super) fn same_definitions(models: &[&Naive], at: Duration, report: &mut Report) -> u64 {
+    let model_of = |namespace: &str| {
+        let holds = |model: &&&Naive| match stored(namespace) {
+            "default" => model.progress.shard == 0,
+            name => model.spaces.contains_key(name),
+        };
+        models.iter().find(holds).copied()
+    };
+    let mut compared = 0;
+    for (path, queue) in models.iter().flat_map(|model| &model.queues) {
+        let (namespace, name) = parts(path);
+        let Some((row, first)) = queue.partitioning.zip(model_of(plain(namespace))) else { continue };
+        let is_defining =
+            |it: &Parcel| it.way.cargo == Cargo::Definitions && it.way.namespace == plain(namespace);
+        if first.transit.parcels.values().any(is_defining) {
+            continue;
+        }
+        let wanted = Definition { key_partitions: 0, ..first.definition(plain(namespace), name) };
+        for partition in if row.own == 0 { 1..row.count } else { row.own..row.own + 1 } {
+            let namespace = format!("{}@{partition}", plain(namespace));
+            let Some(model) = model_of(&namespace) else { continue };
+            let found = Definition { key_partitions: 0, ..model.definition(&namespace, name) };
+            compared += 1;
+            if found != wanted {
+                report.safety("P10", DEFINITIONS, at, format!("{namespace} has {found:?}, not {wanted:?}"));
+            }
+        }
+    }
+    compared
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_model::partitions::Way;
+
+    use super::*;
+
+    fn parcel() -> Parcel {
+        let namespace = "shop".into();
+        let way =
+            Way { namespace, source: 2, target: 1, cargo: Cargo::Placed, queue: "q".into(), queue_id: 1 };
+        Parcel { way, messages: vec!["a".into()], is_forwarded: false, routed_to: None, targets: 1..2 }
+    }
+
+    fn sent() -> (Place, Movement) {
+        (Place { shard: 2, index: 10 }, Movement::Sent { number: 7, parcel: parcel() })
+    }
+
+    fn taken(message: &'static str) -> (Place, Movement) {
+        let target = "shop@1".into();
+        let movement =
+            Movement::Taken { target, source: 2, number: 7, message: message.into(), is_discarded: false };
+        (Place { shard: 1, index: 20 }, movement)
+    }
+
+    fn trimmed() -> (Place, Movement) {
+        (Place { shard: 2, index: 11 }, Movement::Trimmed { number: 7, parcel: parcel() })
+    }
+
+    fn follow(movements: Vec<(Place, Movement)>) -> (Relays, u64) {
+        let mut relays = Relays::default();
+        let mut report = Report::default();
+        relays.add(movements, Duration::ZERO, &mut report);
+        (relays, report.found())
+    }
+
+    #[test]
+    fn detects_a_relayed_message_that_is_lost_repeated_or_changed() {
+        assert_eq!(follow(vec![trimmed(), taken("a"), sent()]).1, 0);
+        assert_eq!(follow(vec![sent(), trimmed()]).1, 1);
+        assert_eq!(follow(vec![sent(), taken("a"), taken("a")]).1, 1);
+        assert_eq!(follow(vec![sent(), taken("b")]).1, 1);
+    }
+
+    #[test]
+    fn detects_a_backup_that_cuts_through_a_relay() {
+        let (relays, _) = follow(vec![sent(), taken("a"), trimmed()]);
+        let is_torn = |source, target| relays.torn_by(&[(2, source), (1, target)].into()).is_some();
+        assert_eq!([is_torn(9, 19), is_torn(10, 19), is_torn(10, 20), is_torn(11, 20)], [false; 4]);
+        assert_eq!([is_torn(9, 20), is_torn(11, 19)], [true; 2]);
+    }
+}

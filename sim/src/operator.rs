@@ -1,0 +1,328 @@
+//! The operator of a simulated cluster, who prepares its layout, changes it during the faults, and repairs
+//! it. The operator uses the client host that later drains the queues.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::future::Future;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::LocalBoxFuture;
+use quorate_client::{Client, Error, Quotas, Reason};
+
+use crate::faults::Request;
+use crate::history::History;
+use crate::interpose;
+use crate::plan::{Action, Ending, Layout};
+use crate::seed::Rng;
+use crate::workload::flows::{self, Book, LEDGER, ORDERS};
+use crate::world::World;
+
+/// Some calls wait for other shards.
+const TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_AFTER: Duration = Duration::from_millis(300);
+const POLL_EVERY: Duration = Duration::from_millis(10);
+
+type Job = Box<dyn FnOnce(Desk) -> LocalBoxFuture<'static, ()>>;
+
+/// What the operator's jobs work with.
+#[derive(Clone)]
+struct Desk {
+    client: Client,
+    layout: Layout,
+    book: Book,
+    history: Rc<History>,
+}
+
+/// Takes jobs, and runs them concurrently.
+pub(crate) struct Operator {
+    layout: Layout,
+    book: Book,
+    waiting: Rc<RefCell<Vec<Job>>>,
+    /// Each job holds a clone until it is done.
+    jobs: Rc<()>,
+    /// Likewise, of those that change the ledger.
+    ledger_jobs: Rc<()>,
+}
+
+impl Operator {
+    pub(crate) fn start(layout: &Layout, book: &Book, world: &mut World, history: &Rc<History>) -> Self {
+        let operator = Self {
+            layout: layout.clone(),
+            book: book.clone(),
+            waiting: Rc::default(),
+            jobs: Rc::default(),
+            ledger_jobs: Rc::default(),
+        };
+        if !layout.needs_setup() {
+            return operator;
+        }
+        let id = world.clients.len() - 1;
+        let host = Rc::downgrade(&world.clients[id]);
+        let waiting = Rc::clone(&operator.waiting);
+        let layout = layout.clone();
+        let book = book.clone();
+        let history = Rc::clone(history);
+        world.clients[id].assign(move || {
+            let host = host.upgrade().expect("a host that runs is there");
+            let client = host.connect_to_all(TIMEOUT).expect("the addresses of the nodes can be read");
+            let desk =
+                Desk { client, layout: layout.clone(), book: book.clone(), history: Rc::clone(&history) };
+            take_jobs(desk, Rc::clone(&waiting))
+        });
+        world.start_client(id);
+        operator
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        Rc::strong_count(&self.jobs) == 1
+    }
+
+    fn add<F: Future<Output = ()> + 'static>(&self, job: impl FnOnce(Desk) -> F + 'static) {
+        let busy = Rc::clone(&self.jobs);
+        self.waiting.borrow_mut().push(Box::new(move |desk| {
+            Box::pin(async move {
+                job(desk).await;
+                drop(busy);
+            })
+        }));
+    }
+
+    /// Creates the namespaces, partitions and workflow queues, and sets the quotas.
+    pub(crate) fn set_up(&self, mut rng: Rng) {
+        self.add(async move |desk| desk.set_up(&mut rng).await);
+    }
+
+    /// Lifts the quotas, so that all work can finish.
+    pub(crate) fn lift_quotas(&self) {
+        if self.layout.tight.is_some() {
+            self.add(async |desk| desk.set_quotas(Quotas::default(), 0).await);
+        }
+    }
+
+    /// Begins or ends an action.
+    pub(crate) fn act(&self, Request { action, number, rng }: Request, world: &World) {
+        let Some(mut rng) = rng else {
+            self.book.open().stalled.remove(&number);
+            return;
+        };
+        match action {
+            Action::Stall => {
+                let mut pages = self.book.open();
+                let partition = rng.below(pages.ledger_partitions.into()) as u32;
+                pages.stalled.insert(number, partition);
+            }
+            Action::Recreate | Action::Raise if Rc::strong_count(&self.ledger_jobs) == 1 => {
+                let busy = Rc::clone(&self.ledger_jobs);
+                self.add(async move |desk| {
+                    if action == Action::Raise {
+                        desk.raise().await
+                    } else {
+                        desk.recreate(&mut rng).await
+                    }
+                    drop(busy);
+                });
+            }
+            Action::MoveReplica => self.move_replica(&mut rng, world),
+            Action::Recreate | Action::Raise | Action::StopShard => {}
+        }
+    }
+
+    fn move_replica(&self, rng: &mut Rng, world: &World) {
+        let catalogue = world.catalogue();
+        if catalogue.layout.shards.is_empty() {
+            return;
+        }
+        let entry = rng.pick(&catalogue.layout.shards);
+        let others =
+            Vec::from_iter(world.nodes.iter().map(|node| node.name()).filter(|name| !entry.wants(name)));
+        if others.is_empty() {
+            return;
+        }
+        let shard = entry.id;
+        let from = rng.pick(&entry.nodes).clone();
+        let to = rng.pick(&others).clone();
+        self.add(async move |desk| {
+            // It may be refused for many good reasons.
+            let answer = desk.client.cluster().move_shard(shard, &from, &to).await;
+            desk.history.note(format!("the operator moves shard {shard} from {from} to {to}: {answer:?}"));
+        });
+    }
+
+    /// Asks where the partitions of the first namespace are.
+    pub(crate) fn locate(&self) -> Rc<Cell<Vec<u32>>> {
+        self.ask("locate the partitions", async |desk| {
+            desk.client.namespaces().locate(desk.layout.home()).await
+        })
+    }
+
+    pub(crate) fn back_up(&self) -> Rc<Cell<Vec<Bytes>>> {
+        self.ask("back up", async |desk| {
+            let mut backup = desk.client.cluster().backup(None).await?;
+            let mut pieces = Vec::new();
+            while let Some(piece) = backup.next().await? {
+                pieces.push(piece);
+            }
+            Ok(pieces)
+        })
+    }
+
+    /// Cancels the removals that were not completed during the faults.
+    pub(crate) fn keep_nodes(&self, names: BTreeSet<String>) {
+        self.ask("cancel removals", async move |desk| {
+            for name in &names {
+                unless(Reason::UnknownMember, desk.client.cluster().set_leaving(name, false).await)?;
+            }
+            Ok(())
+        });
+    }
+
+    /// Makes a shard's only remaining replica its only member.
+    pub(crate) fn recover(&self, shard: u32, survivor: String) {
+        self.ask("recover a shard", async move |desk| {
+            unless(Reason::MemberUnfit, desk.client.cluster().shard(shard).recover(&survivor).await)?;
+            desk.client.cluster().shard(shard).transfer_leader(Some(&survivor)).await.map(drop)
+        });
+    }
+
+    /// Starts a shard again from the replica that was restored on a node.
+    pub(crate) fn refound(&self, shard: u32, node: String) {
+        self.ask("refound a shard", async move |desk| {
+            desk.client.cluster().refound_shard(shard, &node).await
+        });
+    }
+
+    /// Brings the partitions of each queue together after a loss of data, as the manual says.
+    pub(crate) fn reunite_queues(&self) {
+        self.ask("reunite the queues", async |desk| {
+            let queues = desk.home().queues();
+            for details in desk.home().partition(0).queues().list_details().await? {
+                if details.partitions > 0 {
+                    let done = queues.repartition(&details.queue.name, details.partitions, 0, false).await;
+                    unless(Reason::UnknownQueue, done)?;
+                }
+            }
+            Ok(())
+        });
+    }
+
+    /// Repeats a call until it succeeds. The cell has the answer once the operator is idle.
+    fn ask<T: Default + 'static>(
+        &self,
+        what: &'static str,
+        call: impl AsyncFn(&Desk) -> Result<T, Error> + 'static,
+    ) -> Rc<Cell<T>> {
+        let answer = Rc::<Cell<T>>::default();
+        let cell = Rc::clone(&answer);
+        self.add(async move |desk| cell.set(desk.persist(what, async || call(&desk).await).await));
+        answer
+    }
+}
+
+async fn take_jobs(desk: Desk, waiting: Rc<RefCell<Vec<Job>>>) {
+    loop {
+        for job in waiting.take() {
+            tokio::task::spawn_local(job(desk.clone()));
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+    }
+}
+
+/// Takes an error with this reason for the result of an earlier attempt.
+fn unless<T>(reason: Reason, result: Result<T, Error>) -> Result<(), Error> {
+    match result {
+        Err(error) if error.reason() != Some(&reason) => Err(error),
+        _ => Ok(()),
+    }
+}
+
+impl Desk {
+    fn home(&self) -> Client {
+        self.client.in_namespace(self.layout.home())
+    }
+
+    async fn persist<T>(&self, what: &str, call: impl AsyncFn() -> Result<T, Error>) -> T {
+        loop {
+            match Box::pin(call()).await {
+                Ok(answer) => {
+                    self.history.note(format!("the operator could {what}"));
+                    return answer;
+                }
+                Err(error) => self.history.note(format!("the operator cannot {what}: {error}")),
+            }
+            tokio::time::sleep(RETRY_AFTER).await;
+        }
+    }
+
+    async fn set_up(&self, rng: &mut Rng) {
+        let layout = &self.layout;
+        let namespaces = self.client.namespaces();
+        for name in layout.namespaces.iter().filter(|name| **name != "default") {
+            let create = async || namespaces.create_partitioned(name, Quotas::default(), 1).await;
+            self.persist("create a namespace", async || unless(Reason::NamespaceExists, create().await))
+                .await;
+        }
+        if layout.partitions > 0 {
+            let add =
+                async || namespaces.add_partitions(layout.home(), layout.partitions, layout.shards).await;
+            self.persist("add partitions", add).await;
+        }
+        if layout.has_flows {
+            self.persist("create the queues", async || flows::create_queues(&self.home(), layout).await)
+                .await;
+            self.create_ledger(rng).await;
+        }
+        if let Some(tight) = layout.tight {
+            self.set_quotas(tight.quotas, tight.keys).await;
+        }
+    }
+
+    async fn set_quotas(&self, quotas: Quotas, keys: u64) {
+        let namespaces = self.client.namespaces();
+        let set = async || {
+            for name in &self.layout.namespaces {
+                namespaces.update(name, quotas, None).await?;
+                namespaces.set_key_quotas(name, Some(keys), None).await?;
+            }
+            Ok(())
+        };
+        self.persist("set the quotas", set).await;
+    }
+
+    async fn create_ledger(&self, rng: &mut Rng) {
+        // One partition can be impaired while another works only if there are two.
+        let needs_two = matches!(self.layout.ending, Ending::Full | Ending::Down);
+        let partitions = if self.layout.partitions > 0 && (needs_two || rng.percent(50)) { 2 } else { 1 };
+        let length = rng.between(2, 4);
+        self.persist("create the ledger", async || {
+            flows::create_ledger(&self.home(), partitions, length).await
+        })
+        .await;
+        self.book.open().ledger_partitions = partitions;
+    }
+
+    async fn recreate(&self, rng: &mut Rng) {
+        self.book.open().ledger_since = Duration::MAX;
+        let queues = self.home().queues();
+        self.persist("delete the ledger", async || unless(Reason::UnknownQueue, queues.delete(LEDGER).await))
+            .await;
+        self.create_ledger(rng).await;
+        self.book.open().ledger_since = interpose::elapsed();
+    }
+
+    async fn raise(&self) {
+        let count = self.book.open().ledger_partitions + 1;
+        if count > self.layout.partitions {
+            return;
+        }
+        self.book.open().raise_ledger(count);
+        let queues = self.home().queues();
+        self.persist("raise the ledger's count", async || queues.repartition(LEDGER, count, 0, true).await)
+            .await;
+        // A raise that was repeated gives its queue the right to local keys.
+        let all = self.layout.partitions;
+        self.persist("keep the local keys", async || queues.repartition(ORDERS, all, 0, true).await).await;
+        self.book.open().raise_ledger(count);
+    }
+}

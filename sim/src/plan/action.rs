@@ -1,0 +1,42 @@
+//! What operators do to a cluster while it has faults.
+
+use super::Layout;
+
+/// An operator's action. It is scheduled like a fault.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
+pub(crate) enum Action {
+    /// Deletes a queue that workflows publish to, and creates it again.
+    Recreate,
+    /// Raises that queue's partition count.
+    Raise,
+    /// Stops consuming one partition of that queue, which then fills up.
+    Stall,
+    /// Moves a replica to another node.
+    MoveReplica,
+    /// Stops a majority of one data shard's nodes.
+    StopShard,
+}
+
+impl Action {
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Recreate, Self::Raise, Self::Stall, Self::MoveReplica, Self::StopShard];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Recreate => "recreate",
+            Self::Raise => "raise",
+            Self::Stall => "stall",
+            Self::MoveReplica => "move-replica",
+            Self::StopShard => "stop-shard",
+        }
+    }
+
+    /// Whether a layout has what it acts on.
+    pub(super) fn fits(self, layout: &Layout) -> bool {
+        match self {
+            Self::Recreate | Self::Stall => layout.has_flows,
+            Self::Raise => layout.has_flows && layout.partitions > 0,
+            Self::MoveReplica | Self::StopShard => layout.is_sharded(),
+        }
+    }
+}

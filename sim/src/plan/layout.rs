@@ -1,0 +1,182 @@
+//! Where a run's queues are stored, which quotas they have, and what happens after its faults.
+
+use std::fmt;
+
+use quorate_client::Quotas;
+
+use super::{Actor, Profile};
+use crate::seed::Rng;
+
+/// How the queues are spread over shards.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Spread {
+    /// Everything is in shard 0.
+    #[default]
+    OneShard,
+    /// Namespaces in shard 0 and in data shards.
+    DataShards,
+    /// One namespace with partitions in several shards.
+    Partitions,
+}
+
+/// What happens when the faults are healed, while the clients keep working.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Ending {
+    /// Nothing.
+    #[default]
+    Calm,
+    /// One partition of a queue stays full.
+    Full,
+    /// One data shard stays without a majority.
+    Down,
+    /// A data shard loses its majority for good, and is recovered from a replica that lags.
+    Recover,
+    /// A data shard loses all replicas, and is restored from a backup.
+    Restore,
+}
+
+/// Limits that the clients of a run reach.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Tight {
+    pub(crate) quotas: Quotas,
+    /// KV keys; 0: the default.
+    pub(crate) keys: u64,
+}
+
+/// The shards, namespaces and quotas of a run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Layout {
+    pub(crate) spread: Spread,
+    /// The namespaces that clients use, the busiest first. All but `default` are in data shards.
+    pub(crate) namespaces: Vec<&'static str>,
+    /// Of the first namespace; 0: it has none.
+    pub(crate) partitions: u32,
+    /// The number of shards that those partitions use.
+    pub(crate) shards: u32,
+    /// Whether the nodes beyond the third are data nodes.
+    pub(crate) has_data_nodes: bool,
+    /// In force until the faults are healed.
+    pub(crate) tight: Option<Tight>,
+    /// Whether clients run [workflows](crate::workload::flows) in the first namespace.
+    pub(crate) has_flows: bool,
+    pub(crate) ending: Ending,
+}
+
+impl Default for Layout {
+    fn default() -> Self {
+        Self {
+            spread: Spread::OneShard,
+            namespaces: vec!["default"],
+            partitions: 0,
+            shards: 0,
+            has_data_nodes: false,
+            tight: None,
+            has_flows: false,
+            ending: Ending::Calm,
+        }
+    }
+}
+
+impl Layout {
+    /// The layout of a seed, with the choices that a profile fixes.
+    pub(crate) fn new(seed: u64, profile: &Profile) -> Self {
+        let drawn = match seed % 5 {
+            _ if profile.plain => Spread::OneShard,
+            1 | 3 => Spread::Partitions,
+            2 => Spread::DataShards,
+            _ => Spread::OneShard,
+        };
+        let mut layout = Self::spread(profile.layout.unwrap_or(drawn), &mut Rng::new(seed, "layout"));
+        // Every third seed is an upgrade, and with one shard it starts from any version.
+        let draws = !profile.plain && (layout.is_sharded() || !seed.is_multiple_of(3));
+        let rng = &mut Rng::new(seed, "layout/quotas");
+        let is_tight = profile.quotas.unwrap_or(rng.percent(30) && draws);
+        layout.tight = is_tight.then(|| tight(rng));
+        let rng = &mut Rng::new(seed, "layout/ending");
+        let ending = layout.any_ending(rng);
+        layout.ending = profile.ending.unwrap_or(if draws { ending } else { Ending::Calm });
+        layout.has_data_nodes |= layout.ending == Ending::Down;
+        layout.has_flows = profile.actors.contains(&Actor::Flows)
+            || layout.ending != Ending::Calm
+            || draws && (layout.is_sharded() || rng.percent(30));
+        layout
+    }
+
+    fn spread(spread: Spread, rng: &mut Rng) -> Self {
+        let sharded = Self { spread, has_data_nodes: rng.percent(70), ..Self::default() };
+        match spread {
+            Spread::OneShard => Self::default(),
+            Spread::DataShards if rng.percent(50) => Self { namespaces: vec!["work", "default"], ..sharded },
+            Spread::DataShards => Self { namespaces: vec!["work", "mail", "default"], ..sharded },
+            Spread::Partitions => {
+                let name = *rng.pick(&["default", "default", "work"]);
+                let shards = if name == "default" { rng.between(2, 3) as u32 } else { 2 };
+                Self { namespaces: vec![name], partitions: rng.between(3, 4) as u32, shards, ..sharded }
+            }
+        }
+    }
+
+    fn any_ending(&self, rng: &mut Rng) -> Ending {
+        use Ending::{Calm, Down, Full, Recover, Restore};
+        *rng.pick(match self.spread {
+            Spread::OneShard => &[Calm],
+            Spread::DataShards => &[Calm, Calm, Calm, Recover, Restore],
+            Spread::Partitions => &[Calm, Calm, Calm, Full, Full, Down, Recover, Restore][..],
+        })
+    }
+
+    pub(crate) fn is_sharded(&self) -> bool {
+        self.spread != Spread::OneShard
+    }
+
+    /// Whether an operator prepares the cluster before the clients and faults start.
+    pub(crate) fn needs_setup(&self) -> bool {
+        self.is_sharded() || self.tight.is_some() || self.has_flows
+    }
+
+    /// With fewer nodes, its ending is impossible.
+    pub(crate) fn nodes_min(&self) -> usize {
+        match self.ending {
+            Ending::Calm | Ending::Full => 1,
+            Ending::Recover | Ending::Restore => 3,
+            Ending::Down => 5,
+        }
+    }
+
+    /// The busiest namespace.
+    pub(crate) fn home(&self) -> &'static str {
+        self.namespaces[0]
+    }
+
+    /// Whether stored bytes are limited.
+    pub(crate) fn limits_bytes(&self) -> bool {
+        self.tight.is_some_and(|tight| tight.quotas.bytes > 0)
+    }
+}
+
+/// Each limit is there or not.
+fn tight(rng: &mut Rng) -> Tight {
+    let mut limit = |low, high| if rng.percent(50) { rng.magnitude(low, high) } else { 0 };
+    let quotas = Quotas {
+        queues: limit(7, 14),
+        subscriptions: limit(8, 16),
+        consumers: limit(3, 16),
+        bytes: limit(4 << 10, 256 << 10),
+        messages_per_second: limit(20, 500),
+        connections: limit(4, 16),
+    };
+    Tight { quotas, keys: limit(4, 60) }
+}
+
+impl fmt::Display for Layout {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?} with {}", self.spread, self.namespaces.join(", "))?;
+        if self.partitions > 0 {
+            write!(f, " in {} partitions on {} shards", self.partitions, self.shards)?;
+        }
+        if let Some(tight) = &self.tight {
+            write!(f, ", {tight:?}")?;
+        }
+        write!(f, "; ending: {:?}", self.ending)
+    }
+}

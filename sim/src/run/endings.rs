@@ -1,0 +1,181 @@
+//! What happens to one shard or partition after the faults are healed, while the clients keep working.
+//! Without other faults, the checks can demand progress, and know exactly which data an operator has given
+//! up.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+use super::{Run, Stop};
+use crate::disk::Loss;
+use crate::faults::majority_of;
+use crate::plan::Ending;
+use crate::seed::Rng;
+
+/// Work between healthy partitions finishes within this.
+const PROGRESS_MAX: Duration = Duration::from_secs(10);
+/// For the elections that follow when nodes stop.
+const FAILOVER: Duration = Duration::from_secs(3);
+/// About this much work is lost with a shard.
+const LOST: Duration = Duration::from_secs(1);
+/// Clients work for this long on the repaired shard.
+const AFTER_REPAIR: Duration = Duration::from_secs(2);
+/// The number of a stall that no fault causes.
+const STALL: usize = usize::MAX;
+
+/// The shard of each partition of the first namespace.
+struct Placement(Vec<u32>);
+
+impl Placement {
+    fn partitions_in(&self, is_affected: impl Fn(u32) -> bool) -> BTreeSet<u32> {
+        (0..).zip(&self.0).filter(|(_, shard)| is_affected(**shard)).map(|(partition, _)| partition).collect()
+    }
+}
+
+impl Run {
+    pub(super) fn play_the_ending(&mut self) -> Result<(), Stop> {
+        let ending = self.plan.layout.ending;
+        if ending == Ending::Calm {
+            return Ok(());
+        }
+        self.workload.stop_killing(&mut self.world);
+        let located = self.operator.locate();
+        self.await_operator()?;
+        self.await_members()?;
+        self.catch_up()?;
+        let placement = Placement(located.take());
+        let rng = &mut Rng::new(self.seed, "ending");
+        let played = match ending {
+            Ending::Calm => false,
+            Ending::Full => self.fill_a_partition(rng)?,
+            Ending::Down => self.stop_a_shard(&placement, rng)? || self.fill_a_partition(rng)?,
+            Ending::Recover | Ending::Restore => self.lose_a_shard(&placement, rng)?,
+        };
+        if !played {
+            self.history.note(format!("the ending {ending:?} is left out: no shard or partition fits"));
+        }
+        Ok(())
+    }
+
+    fn fill_a_partition(&mut self, rng: &mut Rng) -> Result<bool, Stop> {
+        let partitions = self.book.open().ledger_partitions;
+        if partitions < 2 {
+            return Ok(false);
+        }
+        let partition = rng.between(1, u64::from(partitions) - 1) as u32;
+        self.begin_ending("partition-full", format!("partition {partition} of the ledger"));
+        self.book.open().stalled.insert(STALL, partition);
+        self.demand_progress(&BTreeSet::from([partition]), rng)?;
+        self.book.open().stalled.remove(&STALL);
+        Ok(true)
+    }
+
+    /// Partition 0 and shard 0 keep their majorities.
+    fn stop_a_shard(&mut self, placement: &Placement, rng: &mut Rng) -> Result<bool, Stop> {
+        let world = &self.world;
+        let is_down = |shard: u32, stopped: &[usize]| {
+            let hosts = world.hosts_of(shard);
+            let is_up = |node: &&usize| world.nodes[**node].is_running() && !stopped.contains(node);
+            2 * hosts.iter().filter(is_up).count() <= hosts.len()
+        };
+        let mut choices = Vec::from_iter(placement.0.iter().map(|shard| majority_of(world, *shard)));
+        choices.retain(|stopped| !is_down(0, stopped) && !is_down(placement.0[0], stopped));
+        if choices.is_empty() || world.nodes.iter().any(|node| !node.is_running()) {
+            return Ok(false);
+        }
+        let stopped = rng.pick(&choices).clone();
+        let impaired = placement.partitions_in(|shard| is_down(shard, &stopped));
+        self.begin_ending("shard-down", format!("partitions {impaired:?}"));
+        self.stop_nodes(&stopped);
+        self.pass(FAILOVER)?;
+        self.demand_progress(&impaired, rng)?;
+        self.start_nodes(&stopped)?;
+        Ok(true)
+    }
+
+    fn demand_progress(&mut self, impaired: &BTreeSet<u32>, rng: &mut Rng) -> Result<(), Stop> {
+        let began = self.world.elapsed();
+        self.pass(Duration::from_millis(rng.between(5000, 9000)))?;
+        let period = began..self.world.elapsed();
+        let held_up = |run: &Self| Vec::from_iter(run.book.open().held_up(&period, impaired));
+        self.until_none(PROGRESS_MAX, held_up)
+    }
+
+    /// The manual has other steps for partition 0 of a partitioned namespace.
+    fn lose_a_shard(&mut self, placement: &Placement, rng: &mut Rng) -> Result<bool, Stop> {
+        let is_spared = |shard: u32| shard == 0 || placement.0.len() > 1 && shard == placement.0[0];
+        let mut shards = self.world.shard_ids();
+        shards.retain(|shard| !is_spared(*shard) && self.world.replicas_of(*shard).len() >= 3);
+        if shards.is_empty() {
+            return Ok(false);
+        }
+        let shard = *rng.pick(&shards);
+        let mut hosts = Vec::from_iter(self.world.replicas_of(shard).iter().map(|it| it.node));
+        rng.shuffle(&mut hosts);
+        self.book.open().lose(placement.partitions_in(|other| other == shard));
+        match self.plan.layout.ending {
+            Ending::Recover => self.recover(shard, &hosts)?,
+            _ => self.restore(shard, &hosts)?,
+        }
+        self.await_operator()?;
+        self.operator.reunite_queues();
+        self.await_operator()?;
+        self.await_members()?;
+        self.watch_the_catalogue();
+        self.book.open().repaired();
+        self.pass(AFTER_REPAIR)?;
+        Ok(true)
+    }
+
+    /// The first host survives, without the last entries.
+    fn recover(&mut self, shard: u32, hosts: &[usize]) -> Result<(), Stop> {
+        let survivor = self.world.nodes[hosts[0]].name();
+        self.begin_ending("recover-shard", format!("shard {shard} from {survivor}"));
+        self.stop_nodes(&hosts[..1]);
+        self.pass(2 * LOST)?;
+        self.stop_nodes(&hosts[1..]);
+        self.delete_replicas(shard, &hosts[1..]);
+        self.start_nodes(hosts)?;
+        self.operator.recover(shard, survivor);
+        Ok(())
+    }
+
+    fn restore(&mut self, shard: u32, hosts: &[usize]) -> Result<(), Stop> {
+        let founder = self.world.nodes[hosts[0]].name();
+        self.begin_ending("restore-shard", format!("shard {shard} on {founder}"));
+        let backup = self.operator.back_up();
+        self.await_operator()?;
+        self.pass(LOST)?;
+        self.stop_nodes(hosts);
+        self.delete_replicas(shard, hosts);
+        self.world.nodes[hosts[0]].shard_backup.replace(Some((shard, backup.take())));
+        self.start_nodes(hosts)?;
+        self.operator.refound(shard, founder);
+        Ok(())
+    }
+
+    fn begin_ending(&mut self, name: &'static str, what: String) {
+        self.history.note(format!("the ending begins: {name}: {what}"));
+        self.ending = Some(name);
+    }
+
+    fn stop_nodes(&mut self, nodes: &[usize]) {
+        for &node in nodes {
+            self.faults.ledger().keep_down(node);
+            self.world.crash(node, Loss::Nothing);
+        }
+    }
+
+    fn start_nodes(&mut self, nodes: &[usize]) -> Result<(), Stop> {
+        nodes.iter().for_each(|node| self.faults.ledger().let_up(&mut self.world, *node));
+        self.await_nodes()
+    }
+
+    fn delete_replicas(&mut self, shard: u32, nodes: &[usize]) {
+        let dir = quorate_storage::shard_dirs::path(Path::new(""), shard);
+        for &node in nodes {
+            self.world.nodes[node].with_image(|image| image.remove_dir(&dir));
+        }
+        self.checker.borrow_mut().lose(shard, self.world.elapsed());
+    }
+}

@@ -1,0 +1,123 @@
+//! Runs the simulation until a condition holds, and reports a violation if that takes too long.
+
+use std::time::Duration;
+
+use super::{Run, Stop, settled};
+use crate::violation::{Sort, Violation};
+use crate::workload::flows;
+
+/// After the heal, every node that may come back serves within this.
+const CONVERGE_MAX: Duration = Duration::from_secs(30);
+/// After the drain, all nodes have applied the same within this.
+const SETTLE_MAX: Duration = Duration::from_secs(20);
+/// The same with data shards, whose replicas may have to be replaced first.
+const SHARDS_SETTLE_MAX: Duration = Duration::from_secs(90);
+/// The operator's jobs end within this, if no fault is under way.
+const OPERATOR_MAX: Duration = Duration::from_secs(60);
+/// While workflows are unfinished, one finishes within this.
+const FLOW_MAX: Duration = Duration::from_secs(20);
+/// Conditions that take long to evaluate are evaluated this often.
+const EVALUATE_EVERY: Duration = Duration::from_millis(100);
+
+impl Run {
+    pub(super) fn await_setup(&mut self, is_done: impl Fn(&Self) -> bool) -> Result<(), Stop> {
+        while !is_done(self) {
+            if self.world.elapsed() >= OPERATOR_MAX {
+                return Err(self.too_late("setup", "the layout is not ready".into()));
+            }
+            self.step()?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn settle_max(&self) -> Duration {
+        if self.plan.layout.is_sharded() { SHARDS_SETTLE_MAX } else { SETTLE_MAX }
+    }
+
+    pub(super) fn await_nodes(&mut self) -> Result<(), Stop> {
+        self.until(CONVERGE_MAX, "recovery", "every node that may come back serves", Self::is_whole)
+    }
+
+    pub(super) fn await_operator(&mut self) -> Result<(), Stop> {
+        self.until(OPERATOR_MAX, "operator", "the operator's calls succeed", |run| run.operator.is_idle())
+    }
+
+    pub(super) fn await_members(&mut self) -> Result<(), Stop> {
+        let whole = "every running replica is a member with a vote, and no change of members is under way";
+        let has_members = |run: &Self| run.is_whole() && settled::has_members(&run.world);
+        self.until(self.settle_max(), "members", whole, has_members)
+    }
+
+    /// Waits for the workflows that have begun.
+    pub(super) fn catch_up(&mut self) -> Result<(), Stop> {
+        let now = self.world.elapsed();
+        loop {
+            let finished = self.book.open().finished(now);
+            self.until_none(FLOW_MAX, |run| {
+                let pages = run.book.open();
+                if pages.finished(now) > finished { Vec::new() } else { pages.unfinished(now) }
+            })?;
+            if self.book.open().unfinished(now).is_empty() {
+                return Ok(());
+            }
+        }
+    }
+
+    pub(super) fn await_arrivals(&mut self) -> Result<(), Stop> {
+        self.until_none(SETTLE_MAX, |run| {
+            let stuck = settled::in_transit(&run.world, flows::is_flow).into_iter().take(1);
+            stuck.map(|outbox| run.liveness("in-transit", format!("{outbox:?} is never relayed"))).collect()
+        })
+    }
+
+    /// Goes on until something is true; a liveness violation if that takes too long.
+    pub(super) fn until(
+        &mut self,
+        most: Duration,
+        check: &'static str,
+        what: &str,
+        is_true: impl Fn(&Self) -> bool,
+    ) -> Result<(), Stop> {
+        let end = self.world.elapsed() + most;
+        while !is_true(self) {
+            if self.world.elapsed() >= end {
+                return Err(
+                    self.too_late(check, format!("after {} s it is not so that {what}", most.as_secs()))
+                );
+            }
+            self.step_all()?;
+        }
+        Ok(())
+    }
+
+    /// Goes on until nothing is overdue; reports what is if that takes too long.
+    pub(super) fn until_none(
+        &mut self,
+        most: Duration,
+        overdue: impl Fn(&Self) -> Vec<Violation>,
+    ) -> Result<(), Stop> {
+        let end = self.world.elapsed() + most;
+        loop {
+            let mut found = overdue(self);
+            if found.is_empty() {
+                return Ok(());
+            }
+            if self.world.elapsed() >= end {
+                self.late.append(&mut found);
+                return Err(Stop::Violated);
+            }
+            self.pass(EVALUATE_EVERY)?;
+        }
+    }
+
+    fn too_late(&mut self, check: &'static str, what: String) -> Stop {
+        self.late.append(&mut self.faults.violations(&self.world));
+        self.late.push(self.liveness(check, what));
+        Stop::Violated
+    }
+
+    fn liveness(&self, check: &'static str, what: String) -> Violation {
+        let what = format!("{what}; {}", settled::describe(&self.world));
+        Violation { sort: Sort::Liveness, promise: "P8", check, what, at: self.world.elapsed() }
+    }
+}

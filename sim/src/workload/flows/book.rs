@@ -1,0 +1,374 @@
+//! Records each item of work and what became of it, and checks:
+//!
+//! | Check | Holds |
+//! |---|---|
+//! | `flow-once` | A message is stored in one place, and acknowledged work never returns |
+//! | `flow-lost` | Confirmed work finishes |
+//! | `flow-phantom` | Refused work does not |
+//! | `flow-order` | Nothing overtakes a confirmed message of its key |
+//! | `flow-progress` | Work between healthy partitions finishes while another is down or full |
+//! | `fan-in` | A fan-in continues once, when all its children are done |
+//! | `signal` | A wait continues once, and with its event if a signal was confirmed in time |
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
+use quorate_client::{Delivery, Error, Reason, partition_of};
+
+use super::{EXTRAS, Note, ORDERS, PARTS};
+use crate::history::Answer;
+use crate::interpose;
+use crate::summary::Counts;
+use crate::violation::{Sort, Violation};
+use crate::workload::context;
+
+/// What an item does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// A message for the journal.
+    Entry {
+        key: u64,
+    },
+    /// A transaction that publishes to the ledger.
+    Transfer {
+        key: Option<u64>,
+    },
+    /// An order, whose worker publishes to the ledger.
+    Step {
+        key: u64,
+        writes: bool,
+    },
+    FanIn {
+        children: u32,
+    },
+    /// A long wait does not time out during a run.
+    Wait {
+        is_long: bool,
+    },
+}
+
+/// What the client knows of a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Unknown,
+    Refused,
+    /// It was committed, but its messages had not arrived.
+    InTransit,
+    ConfirmedAt(Duration),
+}
+
+impl Outcome {
+    fn of<T>(result: &Result<T, Error>) -> Self {
+        match result {
+            Ok(_) => Self::ConfirmedAt(interpose::elapsed()),
+            Err(error) if error.reason() == Some(&Reason::InTransit) => Self::InTransit,
+            Err(error) if matches!(context::answer(error), Answer::Unknown(_)) => Self::Unknown,
+            Err(_) => Self::Refused,
+        }
+    }
+
+    fn is_committed(self) -> bool {
+        matches!(self, Self::InTransit | Self::ConfirmedAt(_))
+    }
+}
+
+/// Where a message is stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Place {
+    partition: u32,
+    position: u64,
+}
+
+#[derive(Debug)]
+struct Item {
+    kind: Kind,
+    began: Duration,
+    /// The partitions where it starts and ends. `None`: it may use any.
+    route: Option<[u32; 2]>,
+    outcome: Outcome,
+    /// Of its signal, once that is sent.
+    signal: Option<Outcome>,
+    /// Its messages that a worker has been given, by child.
+    inputs: BTreeMap<u32, Place>,
+    /// Its last message, once a consumer has been given it.
+    output: Option<Place>,
+    is_acknowledged: bool,
+    /// An operator has given up data that it depends on.
+    is_void: bool,
+}
+
+impl Item {
+    /// The check that judges its last message, if it has its own.
+    fn check(&self, otherwise: &'static str) -> &'static str {
+        match self.kind {
+            Kind::FanIn { .. } => "fan-in",
+            Kind::Wait { .. } => "signal",
+            _ => otherwise,
+        }
+    }
+
+    fn uses_ledger(&self) -> bool {
+        matches!(self.kind, Kind::Transfer { .. } | Kind::Step { .. })
+    }
+
+    fn touches(&self, partitions: &BTreeSet<u32>) -> bool {
+        let is_on_route = |route: [u32; 2]| route.iter().any(|partition| partitions.contains(partition));
+        !partitions.is_empty() && self.route.is_none_or(is_on_route)
+    }
+}
+
+/// All items, and what operators have done to their queues.
+#[derive(Debug, Default)]
+pub(crate) struct Pages {
+    items: Vec<Item>,
+    violations: Vec<Violation>,
+    /// 1 if the ledger has none.
+    pub(crate) ledger_partitions: u32,
+    /// The partitions of the ledger that nobody consumes, by the number of the fault.
+    pub(crate) stalled: BTreeMap<usize, u32>,
+    /// The ledger's earlier messages may have been deleted with it.
+    pub(crate) ledger_since: Duration,
+    /// The queues' number of partitions, if the cluster may be too old for fan-ins and events that span them.
+    pub(crate) local_joins: Option<u32>,
+    /// The partitions that are losing data.
+    losing: BTreeSet<u32>,
+    judged_for_progress: u64,
+}
+
+/// The book. Handlers run in tasks of their own, so it has a lock.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Book(Arc<Mutex<Pages>>);
+
+impl Book {
+    pub(crate) fn open(&self) -> MutexGuard<'_, Pages> {
+        self.0.lock()
+    }
+}
+
+impl Pages {
+    /// Returns the item's number.
+    pub(super) fn begin(&mut self, kind: Kind, route: Option<[u32; 2]>) -> usize {
+        let mut item = Item {
+            kind,
+            began: interpose::elapsed(),
+            route,
+            outcome: Outcome::Unknown,
+            signal: None,
+            inputs: BTreeMap::new(),
+            output: None,
+            is_acknowledged: false,
+            is_void: false,
+        };
+        item.is_void = item.touches(&self.losing);
+        self.items.push(item);
+        self.items.len() - 1
+    }
+
+    /// The name of an item's fan-in or event, which is also the key of its messages.
+    pub(super) fn name(&self, item: usize) -> String {
+        let is_usable =
+            |name: &String| self.local_joins.is_none_or(|count| partition_of(name.as_bytes(), count) == 0);
+        (0..).map(|nth| format!("order-{item}-{nth}.")).find(is_usable).expect("some name is in partition 0")
+    }
+
+    pub(super) fn kind(&self, item: usize) -> Kind {
+        self.items[item].kind
+    }
+
+    pub(super) fn submitted<T>(&mut self, item: usize, result: &Result<T, Error>) {
+        self.items[item].outcome = Outcome::of(result);
+        tracing::debug!(target: "history", "{item}: {:?} {:?}", self.items[item], result.as_ref().err());
+        self.check_not_refused(item);
+    }
+
+    pub(super) fn signalling(&mut self, item: usize) {
+        self.items[item].signal = Some(Outcome::Unknown);
+    }
+
+    pub(super) fn signalled<T>(&mut self, item: usize, result: &Result<T, Error>) {
+        self.items[item].signal = Some(Outcome::of(result));
+    }
+
+    /// A worker or consumer is given a message.
+    pub(super) fn delivered(&mut self, delivery: &Delivery<Note>) {
+        let Note { item: number, child } = delivery.value;
+        let place = Place { partition: delivery.partition().unwrap_or(0), position: delivery.position };
+        tracing::debug!(target: "history", "{number}: child {child} in {} at {place:?}", delivery.queue());
+        let item = &mut self.items[number];
+        let is_input = [ORDERS, PARTS, EXTRAS].contains(&delivery.queue());
+        let first = match is_input {
+            true => *item.inputs.entry(child).or_insert(place),
+            false => *item.output.get_or_insert(place),
+        };
+        if first != place {
+            let check = if is_input { "flow-once" } else { item.check("flow-once") };
+            self.violate(
+                "P5",
+                check,
+                number,
+                format!("is in {} a second time, at {place:?}", delivery.queue()),
+            );
+        }
+        self.check_not_refused(number);
+        if !is_input {
+            self.check_output(number, delivery);
+        }
+    }
+
+    /// The acknowledgement of an item's last message was confirmed.
+    pub(super) fn acknowledged(&mut self, item: usize) {
+        if std::mem::replace(&mut self.items[item].is_acknowledged, true) {
+            self.violate("P4", "flow-once", item, "was acknowledged, and has returned".into());
+        }
+    }
+
+    fn check_not_refused(&mut self, number: usize) {
+        let item = &self.items[number];
+        if item.outcome == Outcome::Refused && (item.output.is_some() || !item.inputs.is_empty()) {
+            self.violate("P6", "flow-phantom", number, "was refused, and is delivered".into());
+        }
+    }
+
+    fn check_output(&mut self, number: usize, delivery: &Delivery<Note>) {
+        let item = &self.items[number];
+        match item.kind {
+            Kind::Entry { .. } => {
+                let is_overtaken = |earlier: &Item| {
+                    earlier.kind == item.kind
+                        && !earlier.is_void
+                        && matches!(earlier.outcome, Outcome::ConfirmedAt(at) if at <= item.began)
+                        && earlier.output.is_none_or(|place| place.position > delivery.position)
+                };
+                if let Some(earlier) = self.items[..number].iter().position(is_overtaken) {
+                    self.violate(
+                        "P3",
+                        "flow-order",
+                        number,
+                        format!("overtakes the confirmed item {earlier}"),
+                    );
+                }
+            }
+            Kind::FanIn { children } if item.inputs.len() < children as usize => {
+                self.violate("P6", "fan-in", number, "continues before all its children have run".into());
+            }
+            Kind::Wait { is_long } => {
+                let event = delivery.event::<usize>();
+                let is_right = match event {
+                    Ok(None) => !is_long,
+                    Ok(Some(event)) => {
+                        event == number && item.signal.is_some_and(|it| it != Outcome::Refused)
+                    }
+                    Err(_) => false,
+                };
+                if !is_right {
+                    self.violate("P6", "signal", number, format!("continues with the event {event:?}"));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn violate(&mut self, promise: &'static str, check: &'static str, number: usize, what: String) {
+        if !self.items[number].is_void && self.violations.iter().all(|known| known.check != check) {
+            self.violations.push(self.violation(Sort::Safety, promise, check, number, &what));
+        }
+    }
+
+    fn violation(
+        &self,
+        sort: Sort,
+        promise: &'static str,
+        check: &'static str,
+        number: usize,
+        what: &str,
+    ) -> Violation {
+        let what = format!("item {number} {what}: {:?}", self.items[number]);
+        Violation { sort, promise, check, what, at: interpose::elapsed() }
+    }
+
+    /// What was found while the items ran.
+    pub(crate) fn violations(&self) -> &[Violation] {
+        &self.violations
+    }
+
+    fn is_owed(&self, item: &Item) -> bool {
+        let has_started = item.outcome.is_committed() || !item.inputs.is_empty();
+        let can_finish = match item.kind {
+            Kind::Wait { is_long: true } => item.signal.is_some_and(Outcome::is_committed),
+            _ => !item.uses_ledger() || item.began >= self.ledger_since,
+        };
+        has_started && can_finish && !item.is_void
+    }
+
+    /// How many items have finished.
+    pub(crate) fn finished(&self, before: Duration) -> usize {
+        self.items.iter().filter(|item| item.began < before && item.output.is_some()).count()
+    }
+
+    /// The items from before a time that must still finish, one for each check.
+    pub(crate) fn unfinished(&self, before: Duration) -> Vec<Violation> {
+        let mut first = BTreeMap::new();
+        for (number, item) in self.items.iter().enumerate().take_while(|(_, item)| item.began < before) {
+            if item.output.is_none() && self.is_owed(item) {
+                first.entry(item.check("flow-lost")).or_insert(number);
+            }
+        }
+        let describe = |(check, number)| self.violation(Sort::Safety, "P1", check, number, "never finishes");
+        first.into_iter().map(describe).collect()
+    }
+
+    /// The items of a period that use the ledger and none of these partitions, and were not refused.
+    fn healthy(&self, period: &Range<Duration>, impaired: &BTreeSet<u32>) -> Vec<usize> {
+        let is_healthy = |item: &Item| {
+            period.contains(&item.began)
+                && item.uses_ledger()
+                && item.outcome != Outcome::Refused
+                && !item.touches(impaired)
+        };
+        (0..self.items.len()).filter(|number| is_healthy(&self.items[*number])).collect()
+    }
+
+    /// One of those that has not finished.
+    pub(crate) fn held_up(
+        &mut self,
+        period: &Range<Duration>,
+        impaired: &BTreeSet<u32>,
+    ) -> Option<Violation> {
+        let healthy = self.healthy(period, impaired);
+        self.judged_for_progress = healthy.len() as u64;
+        let late = Vec::from_iter(healthy.iter().filter(|number| self.items[**number].output.is_none()));
+        let what =
+            format!("is one of {} of {} that wait for partitions {impaired:?}", late.len(), healthy.len());
+        late.first().map(|number| self.violation(Sort::Liveness, "P8", "flow-progress", **number, &what))
+    }
+
+    /// The ledger's count changes, so its unfinished items may get other targets.
+    pub(crate) fn raise_ledger(&mut self, partitions: u32) {
+        self.ledger_partitions = partitions;
+        let unfinished = self.items.iter_mut().filter(|item| item.uses_ledger() && item.output.is_none());
+        unfinished.for_each(|item| item.route = None);
+    }
+
+    /// These partitions go back in time until [`Pages::repaired`]. What uses them may be lost or repeated.
+    pub(crate) fn lose(&mut self, partitions: BTreeSet<u32>) {
+        self.items.iter_mut().for_each(|item| item.is_void |= item.touches(&partitions));
+        self.losing = partitions;
+    }
+
+    pub(crate) fn repaired(&mut self) {
+        self.losing.clear();
+    }
+
+    /// What each check had to look at.
+    pub(crate) fn by_check(&self) -> Counts {
+        let mut counts = Counts::from([("flow-progress".to_owned(), self.judged_for_progress)]);
+        counts.extend(["flow-once", "fan-in", "signal"].map(|check| (check.to_owned(), 0)));
+        for item in self.items.iter().filter(|item| item.output.is_some() && !item.is_void) {
+            *counts.entry(item.check("flow-once").to_owned()).or_default() += 1;
+        }
+        counts
+    }
+}

@@ -1,0 +1,107 @@
+//! Workflows as applications write them: workers, steps that change the key, fan-in, events and publishes
+//! that enter at another partition.
+//!
+//! `submit` starts items of work, `serve` runs the workers and consumers, and `book` checks that each item
+//! finishes exactly once. The queues are partitioned if the layout has partitions.
+
+mod book;
+mod serve;
+mod submit;
+
+use std::time::Duration;
+
+use quorate_client::{Client, DeliveryOrder, Error, OnFull, QueueSettings, SubscriptionSettings};
+use quorate_machine::limits::DEATHS_MAX;
+use serde::{Deserialize, Serialize};
+
+pub(crate) use book::Book;
+pub(super) use serve::serve;
+
+use super::context::Cx;
+use crate::plan::Layout;
+use crate::seed::Rng;
+
+/// The input of steps.
+pub(crate) const ORDERS: &str = "flow-orders";
+/// The output of steps. It is short, has fewer partitions than the others, and operators change it.
+pub(crate) const LEDGER: &str = "flow-ledger";
+/// The children of fan-ins, and the steps that wait for events.
+const PARTS: &str = "flow-parts";
+/// More children. It is never partitioned.
+const EXTRAS: &str = "flow-extras";
+/// The continuations of fan-ins and events.
+const RESULTS: &str = "flow-results";
+/// Ordered by key, and published to in many ways.
+const JOURNAL: &str = "flow-journal";
+
+const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What a workflow actor does.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Duty {
+    Submit,
+    Serve,
+}
+
+/// The body of every message.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+struct Note {
+    /// The number of its item in the book.
+    item: usize,
+    /// Which child of a fan-in it is.
+    child: u32,
+}
+
+impl Note {
+    fn of(item: usize) -> Self {
+        Self { item, child: 0 }
+    }
+}
+
+pub(super) async fn run(cx: Cx, duty: Duty, rng: Rng) {
+    match duty {
+        Duty::Submit => submit::run(&cx, rng).await,
+        Duty::Serve => {
+            tokio::select! {
+                biased;
+                () = cx.pause(Duration::MAX) => {}
+                () = serve(&cx) => {}
+            }
+        }
+    }
+}
+
+fn subscription(order: DeliveryOrder) -> SubscriptionSettings {
+    SubscriptionSettings {
+        order,
+        lease: Some(Duration::from_secs(2)),
+        backoff: Some((Duration::from_millis(100), Duration::from_millis(400))),
+        max_deaths: Some(DEATHS_MAX),
+        ..SubscriptionSettings::default()
+    }
+}
+
+/// Creates all queues but the ledger. The first one's count gets the right to local keys.
+pub(crate) async fn create_queues(client: &Client, layout: &Layout) -> Result<(), Error> {
+    let queues = client.queues();
+    for name in [ORDERS, PARTS, EXTRAS, RESULTS, JOURNAL] {
+        let partitions = if name == EXTRAS { 0 } else { layout.partitions };
+        let order = if name == JOURNAL { DeliveryOrder::Key } else { DeliveryOrder::None };
+        let routes = Vec::from_iter((name == JOURNAL).then(|| submit::SUBJECT.to_owned()));
+        let settings = QueueSettings { routes, ..QueueSettings::default() };
+        queues.create_partitioned(name, partitions, layout.shards, subscription(order), settings).await?;
+    }
+    Ok(())
+}
+
+pub(crate) async fn create_ledger(client: &Client, partitions: u32, length: u64) -> Result<(), Error> {
+    let settings =
+        QueueSettings { max_length: Some(length), on_full: Some(OnFull::Reject), ..QueueSettings::default() };
+    let subscription = subscription(DeliveryOrder::None);
+    client.queues().create_partitioned(LEDGER, partitions, 0, subscription, settings).await.map(drop)
+}
+
+/// Whether a queue is one of these.
+pub(crate) fn is_flow(queue: &str) -> bool {
+    queue.starts_with("flow-")
+}

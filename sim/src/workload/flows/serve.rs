@@ -1,0 +1,115 @@
+//! The workers and consumers of the workflows.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorate_client::{Client, Job, Message, Transaction};
+use tokio::time::{sleep, timeout};
+
+use super::book::{Book, Kind};
+use super::{EXTRAS, JOURNAL, LEDGER, Note, ORDERS, PARTS, RESULTS, SESSION_TIMEOUT, submit};
+use crate::workload::context::{Cx, LOOK};
+
+/// The clients' default.
+const WORKER_TIMEOUT: Duration = Duration::from_secs(30);
+/// Few, so that handlers which wait without need leave none for the others.
+const HANDLERS: usize = 3;
+const SHORT_WAIT: Duration = Duration::from_millis(500);
+/// Longer than any clock jumps, and shorter than an event is kept.
+const LONG_WAIT: Duration = Duration::from_secs(5 * 24 * 60 * 60);
+
+/// Never returns.
+pub(in crate::workload) async fn serve(cx: &Cx) {
+    let book = &cx.shared.book;
+    let partitions = cx.shared.plan.layout.partitions;
+    let workers = [ORDERS, PARTS, EXTRAS].map(|queue| work(&cx.client, book, queue));
+    // A credit of 1 has to go round the partitions.
+    let results = Sink { client: cx.client.clone(), book, queue: RESULTS, credit: 8 };
+    let journal = Sink { client: cx.client.clone(), book, queue: JOURNAL, credit: 1 };
+    let ledgers = (0..partitions.max(1)).map(|partition| {
+        let client = if partitions > 0 { cx.client.partition(partition) } else { cx.client.clone() };
+        Sink { client, book, queue: LEDGER, credit: 4 }
+    });
+    let sinks = ledgers.chain([results, journal]).map(Sink::run);
+    futures::join!(join_all(workers), join_all(sinks));
+}
+
+async fn work(client: &Client, book: &Book, queue: &str) {
+    let queue = client.with_timeout(WORKER_TIMEOUT).queue::<Note>(queue);
+    loop {
+        let worker = queue.worker().concurrency(HANDLERS).session_timeout(SESSION_TIMEOUT);
+        let ended = worker.run(|job: Job<Note>| std::future::ready(handle(&job, book))).await;
+        tracing::debug!(target: "history", "the worker of {} ends: {ended:?}", queue.name());
+        sleep(LOOK).await;
+    }
+}
+
+fn handle(job: &Job<Note>, book: &Book) -> Transaction {
+    book.open().delivered(job);
+    let note = job.value;
+    let name = book.open().name(note.item);
+    let results = job.client().queue::<Note>(RESULTS);
+    let result = Message::new(Note::of(note.item)).key(name.clone());
+    let kind = book.open().kind(note.item);
+    match kind {
+        Kind::Step { key, writes } => {
+            let local_key = format!("last/{}", String::from_utf8_lossy(&job.meta.key));
+            let step =
+                if writes { job.local().transaction().put(&local_key, name) } else { job.transaction() };
+            step.publish(&job.client().queue::<Note>(LEDGER), Message::new(note).key(submit::key(key)))
+        }
+        Kind::FanIn { children } => {
+            job.local().transaction().fan_in(&name, (note.child, children), &results, result)
+        }
+        Kind::Wait { is_long } => {
+            let wait = if is_long { LONG_WAIT } else { SHORT_WAIT };
+            job.local().transaction().wait_for_event(&name, wait, &results, result)
+        }
+        Kind::Entry { .. } | Kind::Transfer { .. } => panic!("{kind:?} is in {}", job.queue()),
+    }
+}
+
+/// Acknowledges the last messages of items.
+struct Sink<'a> {
+    client: Client,
+    book: &'a Book,
+    queue: &'static str,
+    credit: u32,
+}
+
+impl Sink<'_> {
+    async fn run(self) {
+        loop {
+            if self.is_wanted() {
+                Box::pin(self.session()).await;
+            }
+            sleep(LOOK).await;
+        }
+    }
+
+    fn is_wanted(&self) -> bool {
+        let pages = self.book.open();
+        let partition = self.client.bound_partition().unwrap_or(0);
+        let is_stalled = pages.stalled.values().any(|stalled| *stalled == partition);
+        self.queue != LEDGER || partition < pages.ledger_partitions && !is_stalled
+    }
+
+    async fn session(&self) {
+        let builder = self.client.queue::<Note>(self.queue).consumer().credit(self.credit);
+        let Ok(mut consumer) = builder.session_timeout(SESSION_TIMEOUT).attach().await else { return };
+        while self.is_wanted() {
+            match timeout(LOOK, consumer.next()).await {
+                Ok(Some(Ok(delivery))) => {
+                    let item = delivery.value.item;
+                    self.book.open().delivered(&delivery);
+                    if delivery.ack().await.is_ok() {
+                        self.book.open().acknowledged(item);
+                    }
+                }
+                Ok(None) => return,
+                Ok(Some(Err(_))) | Err(_) => {}
+            }
+        }
+        drop(consumer.detach().await);
+    }
+}

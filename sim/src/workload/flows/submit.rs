@@ -1,0 +1,201 @@
+//! Starts the items of work. Each runs in a task of its own, so one that waits does not delay the next.
+
+use std::time::Duration;
+
+use quorate_client::{Client, Error, Json, Message, Producer, partition_of};
+
+use super::book::{Book, Kind};
+use super::{EXTRAS, JOURNAL, LEDGER, Note, ORDERS, PARTS};
+use crate::seed::Rng;
+use crate::workload::context::Cx;
+
+/// The journal's route.
+pub(super) const SUBJECT: &str = "flow.journal.entry";
+
+const TIMEOUT: Duration = Duration::from_secs(8);
+const ITEM_EVERY_MS: (u64, u64) = (60, 200);
+const ENTRY_EVERY_MS: (u64, u64) = (200, 800);
+const KEYS: u64 = 16;
+const JOURNAL_KEYS: u64 = 6;
+
+pub(super) fn key(number: u64) -> String {
+    format!("k{number}")
+}
+
+/// What every item needs.
+#[derive(Clone)]
+struct Submitter {
+    client: Client,
+    book: Book,
+    /// 1 if the queues have none.
+    partitions: u32,
+}
+
+pub(super) async fn run(cx: &Cx, mut rng: Rng) {
+    let submitter = Submitter {
+        client: cx.client.with_timeout(TIMEOUT),
+        book: cx.shared.book.clone(),
+        partitions: cx.shared.plan.layout.partitions.max(1),
+    };
+    let journal = Box::pin(submitter.keep_journal(cx, rng.fork()));
+    let items = async {
+        while !cx.stopping() {
+            tokio::task::spawn_local(Box::pin(submitter.clone().any_item(rng.fork())));
+            cx.think(&mut rng, ITEM_EVERY_MS).await;
+        }
+    };
+    futures::join!(journal, items);
+}
+
+impl Submitter {
+    /// A client for one partition.
+    fn at(&self, partition: u32) -> Client {
+        if self.partitions > 1 { self.client.partition(partition) } else { self.client.clone() }
+    }
+
+    fn any_partition(&self, rng: &mut Rng) -> u32 {
+        rng.below(self.partitions.into()) as u32
+    }
+
+    fn in_ledger(&self, number: u64) -> u32 {
+        partition_of(key(number).as_bytes(), self.book.open().ledger_partitions)
+    }
+
+    async fn any_item(self, mut rng: Rng) {
+        match rng.below(10) {
+            0..=3 => self.transfer(&mut rng).await,
+            4..=7 => self.step(&mut rng).await,
+            8 => self.fan_in(&mut rng).await,
+            _ => self.wait(&mut rng).await,
+        }
+    }
+
+    async fn transfer(&self, rng: &mut Rng) {
+        let source = self.any_partition(rng);
+        let number = rng.percent(85).then(|| rng.below(KEYS));
+        let route = number.map(|number| [source, self.in_ledger(number)]);
+        let item = self.book.open().begin(Kind::Transfer { key: number }, route);
+        let message = Message::new(Note::of(item)).key(number.map(key).unwrap_or_default());
+        let client = self.at(source);
+        let result = client.transaction().publish(&client.queue::<Note>(LEDGER), message).commit().await;
+        self.book.open().submitted(item, &result);
+    }
+
+    async fn step(&self, rng: &mut Rng) {
+        let input = key(rng.below(KEYS));
+        let output = rng.below(KEYS);
+        let source = partition_of(input.as_bytes(), self.partitions);
+        let target = self.in_ledger(output);
+        // Its own partition would refuse the step, and backpressure is meant to occupy a handler.
+        if source == target && self.book.open().stalled.values().any(|stalled| *stalled == target) {
+            return;
+        }
+        let kind = Kind::Step { key: output, writes: rng.percent(30) };
+        let item = self.book.open().begin(kind, Some([source, target]));
+        let client = self.at(source);
+        let message = Message::new(Note::of(item)).key(input);
+        let result = client.transaction().publish(&client.queue::<Note>(ORDERS), message).commit().await;
+        self.book.open().submitted(item, &result);
+    }
+
+    async fn fan_in(&self, rng: &mut Rng) {
+        let children = rng.between(2, 3) as u32;
+        let item = self.book.open().begin(Kind::FanIn { children }, None);
+        let name = self.book.open().name(item);
+        let mut transaction = self.client.transaction();
+        for child in 0..children {
+            let note = Note { item, child };
+            let queue = self.client.queue::<Note>(*rng.pick(&[PARTS, PARTS, EXTRAS]));
+            transaction = transaction.publish(&queue, Message::new(note).key(name.clone()));
+        }
+        let result = transaction.commit().await;
+        self.book.open().submitted(item, &result);
+    }
+
+    /// The signal comes before the wait, during it or after its timeout.
+    async fn wait(&self, rng: &mut Rng) {
+        let item = self.book.open().begin(Kind::Wait { is_long: rng.percent(70) }, None);
+        let note = Note::of(item);
+        let name = self.book.open().name(item);
+        let mut delay = |most| tokio::time::sleep(Duration::from_millis(rng.below(most)));
+        let before_start = delay(300);
+        let before_signal = delay(1000);
+        let start = async {
+            before_start.await;
+            let message = Message::new(note).key(name.clone());
+            let result =
+                self.client.transaction().publish(&self.client.queue::<Note>(PARTS), message).commit().await;
+            self.book.open().submitted(item, &result);
+        };
+        let signal = async {
+            before_signal.await;
+            self.book.open().signalling(item);
+            let result = self.client.transaction().signal(&name, &item).commit().await;
+            self.book.open().signalled(item, &result);
+        };
+        futures::join!(Box::pin(start), Box::pin(signal));
+    }
+
+    /// Publishes through any partition, and then directly with the same key.
+    async fn keep_journal(&self, cx: &Cx, mut rng: Rng) {
+        let mut direct = None;
+        let mut named = None;
+        while !cx.stopping() {
+            let key = rng.below(JOURNAL_KEYS);
+            match rng.percent(25) {
+                true => self.produce(&mut named, Some("flow-journal"), key).await,
+                false => self.transact(&mut rng, key).await,
+            }
+            self.produce(&mut direct, None, key).await;
+            cx.think(&mut rng, ENTRY_EVERY_MS).await;
+        }
+    }
+
+    fn begin_entry(&self, source: Option<u32>, number: u64) -> Message<Note> {
+        let target = partition_of(key(number).as_bytes(), self.partitions);
+        let item =
+            self.book.open().begin(Kind::Entry { key: number }, Some([source.unwrap_or(target), target]));
+        Message::new(Note::of(item)).key(key(number))
+    }
+
+    async fn transact(&self, rng: &mut Rng, number: u64) {
+        let source = self.any_partition(rng);
+        let message = self.begin_entry(Some(source), number);
+        let item = message.value.item;
+        let client = self.at(source);
+        let transaction = match rng.below(4) {
+            0 => client.transaction().route(message.subject(SUBJECT)),
+            1 => {
+                let body = serde_json::to_vec(&message.value).expect("a note is JSON");
+                let raw = Message::new(body.into()).key(key(number)).subject(JOURNAL);
+                client.transaction().publish_via("", raw, "application/json")
+            }
+            _ => client.transaction().publish(&client.queue::<Note>(JOURNAL), message),
+        };
+        let result = Box::pin(transaction.commit()).await;
+        self.book.open().submitted(item, &result);
+    }
+
+    /// A producer is opened again after an error. A named one publishes through partition 0.
+    async fn produce(&self, open: &mut Option<Producer<Note, Json>>, session: Option<&str>, number: u64) {
+        if open.is_none() {
+            *open = self.open_producer(session).await.ok();
+        }
+        let Some(producer) = open else { return };
+        let message = self.begin_entry(session.map(|_| 0), number);
+        let item = message.value.item;
+        let result = producer.publish(message).await;
+        self.book.open().submitted(item, &result);
+        if result.is_err() {
+            *open = None;
+        }
+    }
+
+    async fn open_producer(&self, session: Option<&str>) -> Result<Producer<Note, Json>, Error> {
+        let builder = self.client.queue::<Note>(JOURNAL).producer();
+        match session {
+            Some(name) => builder.session(name).open().await,
+            None => builder.open().await,
+        }
+    }
+}
