@@ -1,7 +1,8 @@
 //! Atomic transactions that acknowledge leases, publish messages and write KV keys.
 
 mod commit;
-pub(crate) mod coordination;
+mod job;
+mod legacy_joins;
 mod placement;
 
 use std::fmt;
@@ -24,9 +25,8 @@ use crate::kv::KvEntry;
 use crate::message::{Encoder, Message, Meta};
 use crate::producer::Receipt;
 use crate::queues::Which;
-pub(crate) use commit::{LENGTH_BELOW, NEVER_FITS};
-use coordination::Coordinated;
-pub use coordination::EVENT;
+pub(crate) use commit::{LENGTH_BELOW, NEVER_FITS, results};
+pub(crate) use job::JobLease;
 use placement::Leases;
 
 /// Builder for a set of operations that [`Transaction::commit`] applies atomically.
@@ -67,18 +67,16 @@ pub struct Transaction {
     pub(crate) leases: Leases,
     /// The first value that could not be encoded.
     pub(crate) spoilt: Option<Error>,
-    /// Steps that depend on what the commit reads.
-    pub(crate) coordinated: Vec<Coordinated>,
     /// Tells a job that its transaction was dropped with steps.
     pub(crate) forgotten: Option<Arc<AtomicBool>>,
+    /// The leases that an explicit commit requires.
+    pub(crate) jobs: Vec<JobLease>,
 }
 
 impl Drop for Transaction {
     fn drop(&mut self) {
-        let v1::TransactRequest { settle, cancel, take_parked, publish, put, .. } = &self.parts;
-        let steps = settle.len() + cancel.len() + take_parked.len() + publish.len() + put.len();
         if let Some(forgotten) = &self.forgotten
-            && (steps + self.coordinated.len() > 0 || self.spoilt.is_some())
+            && (self.changes() > 0 || self.spoilt.is_some())
         {
             forgotten.store(true, Ordering::Relaxed);
         }
@@ -163,13 +161,19 @@ impl Transaction {
         let namespace = core.calls.namespace();
         let parts = v1::TransactRequest { namespace, ..v1::TransactRequest::default() };
         let (acks, leases) = (Vec::new(), Leases::default());
-        Self { core, parts, acks, leases, spoilt: None, coordinated: Vec::new(), forgotten: None }
+        Self { core, parts, acks, leases, spoilt: None, forgotten: None, jobs: Vec::new() }
     }
 
     /// Drops the transaction on purpose. A handler that just drops a [`Job::transaction`](crate::Job) with
     /// steps fails its message, because it probably forgot to return it.
     pub fn abandon(mut self) {
         self.forgotten = None;
+    }
+
+    /// The number of its parts that change something.
+    fn changes(&self) -> usize {
+        let v1::TransactRequest { settle, cancel, take_parked, publish, put, joins, .. } = &self.parts;
+        settle.len() + cancel.len() + take_parked.len() + publish.len() + put.len() + joins.len()
     }
 
     /// Keeps the first encoding error for the commit.
@@ -422,12 +426,14 @@ impl Transaction {
     /// [`Error::Refused`] with reason `PRECONDITION_FAILED`, `UNKNOWN_MESSAGE`, `NOT_DELAYED`, `UNROUTABLE`,
     /// `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION`, `QUEUE_FULL`, `LIMIT_REACHED`, `INVALID` or `NO_SPACE`:
     /// nothing was applied. [`Error::Encode`]; [`Error::NoLeader`]; [`Error::Unknown`]: the transaction was
-    /// applied either completely or not at all.
+    /// applied either completely or not at all. [`Error::StaleLease`] if it is a job's transaction, and the
+    /// job has lost its lease.
     pub async fn commit(mut self) -> Result<Committed, Error> {
-        Ok(self.run().await?.0)
+        Ok(results(self.run_for_jobs().await?).0)
     }
 
-    /// Commits, although some messages of [`Transaction::publish_via`] cannot be stored.
+    /// Commits, although some messages of [`Transaction::publish_via`] cannot be stored. It also succeeds
+    /// if messages are still in transit to another partition at the timeout.
     ///
     /// # Errors
     /// As for [`Transaction::commit`].
@@ -436,7 +442,7 @@ impl Transaction {
             Tolerance::Unroutable => v1::Tolerance::Unroutable,
             Tolerance::Rejected => v1::Tolerance::Rejected,
         });
-        self.run().await
+        self.run_for_jobs().await.map(results)
     }
 }
 

@@ -1,12 +1,14 @@
 //! Transactions: check preconditions, then settle, publish and write keys atomically.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use quorate_machine::command::{
-    Cancel, Publish, PublishTo, Put, Report, Require, SettleLease, TakeParked, Transact,
+    Cancel, Join, Op, Publish, PublishTo, Put, Report, Require, SettleLease, TakeParked, Transact,
 };
 use quorate_machine::limits::{SETTLE_RANGES_MAX, TRANSACTION_MESSAGES_MAX, TRANSACTION_PARTS_MAX};
 use quorate_machine::read;
-use quorate_machine::reply::{Refusal, Transacted};
+use quorate_machine::reply::{Refusal, Span, Transacted};
 use quorate_machine::versions::OUTBOXES;
 use quorate_simpoint::buggify;
 use tokio::time::Instant;
@@ -23,6 +25,19 @@ use crate::shards::Shard;
 /// What a part of a transaction takes besides its bytes while it is under way: as it was read, and as a
 /// command.
 const PART_BYTES: usize = 256;
+/// How often a waiting response checks whether its relay is blocked.
+const BLOCKED_POLL: Duration = Duration::from_millis(10);
+
+/// Whether a response waits for the messages that are relayed to other partitions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Arrival {
+    /// It waits, and fails with [`CommandError::InTransit`] if they take too long.
+    Required,
+    /// It waits while the relay works, and succeeds in any case.
+    UnlessBlocked,
+    /// It does not wait.
+    Skip,
+}
 
 /// What happens whole or not at all.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -47,6 +62,8 @@ pub struct Transaction {
     pub publish: Vec<(String, Vec<Bytes>)>,
     /// Keys that are written.
     pub put: Vec<Put>,
+    /// Steps of fan-ins and events.
+    pub joins: Vec<Join>,
     /// A [`Tolerance`](quorate_machine::command::Tolerance).
     pub tolerance: i32,
     /// Length of the request as it came, in bytes.
@@ -70,6 +87,8 @@ pub struct Counts {
     pub messages: usize,
     /// Keys that are written.
     pub put: usize,
+    /// Steps of fan-ins and events.
+    pub joins: usize,
 }
 
 impl Counts {
@@ -85,12 +104,13 @@ impl Counts {
         at_most("take_parked", self.take_parked, TRANSACTION_PARTS_MAX)?;
         at_most("publish", self.publish, TRANSACTION_PARTS_MAX)?;
         at_most("publish", self.messages, TRANSACTION_MESSAGES_MAX)?;
+        at_most("joins", self.joins, TRANSACTION_PARTS_MAX)?;
         at_most("put", self.put, TRANSACTION_PARTS_MAX)
     }
 
     fn sum(&self) -> usize {
         let taken = self.settle + self.cancel + self.take_parked;
-        self.require + taken + self.publish + self.messages + self.put
+        self.require + taken + self.publish + self.messages + self.put + self.joins
     }
 }
 
@@ -104,6 +124,7 @@ impl Transaction {
             publish: self.publish.len(),
             messages: self.publish.iter().map(|(_, messages)| messages.len()).sum(),
             put: self.put.len(),
+            joins: self.joins.len(),
         }
     }
 
@@ -135,6 +156,7 @@ impl Transaction {
             take_parked: self.take_parked.clone(),
             publish: self.publish.iter().map(batch).collect(),
             put: self.put.clone(),
+            joins: self.joins.clone(),
             ..Transact::default()
         }
     }
@@ -146,7 +168,7 @@ impl Transaction {
 
     /// What is acknowledged or deleted takes no room: that goes on when the disk is full.
     fn takes_room(&self) -> bool {
-        !self.publish.is_empty() || self.put.iter().any(|put| !put.delete)
+        !self.publish.is_empty() || !self.joins.is_empty() || self.put.iter().any(|put| !put.delete)
     }
 
     fn into_command(
@@ -170,7 +192,9 @@ impl Transaction {
             Ok(PublishTo { queue, lengths, messages, attributes })
         });
         let publish = publish.collect::<Result<_, Refusal>>()?;
-        let Self { producer, epoch, seq, acked_seq, require, cancel, take_parked, put, tolerance, .. } = self;
+        let Self {
+            producer, epoch, seq, acked_seq, require, cancel, take_parked, put, joins, tolerance, ..
+        } = self;
         let reasons = reasons.into_list();
         Ok(Transact {
             namespace,
@@ -187,6 +211,7 @@ impl Transaction {
             take_parked,
             tolerance,
             reports,
+            joins,
             routes: Vec::new(),
             exchange_routes: Vec::new(),
         })
@@ -203,22 +228,49 @@ impl Service {
         context: &Context,
         transaction: Transaction,
     ) -> Result<Transacted, CommandError> {
-        transaction.put.iter().try_for_each(|put| check_key(&put.key))?;
-        self.commit(context, transaction).await
+        self.transact_with(context, transaction, Arrival::Required).await
     }
 
-    /// The same, also for keys that only the node writes.
+    /// The same with a choice of how long to wait. The result has `transit` only if messages may not have
+    /// arrived yet.
+    ///
+    /// # Errors
+    /// As for [`Service::transact`].
+    pub async fn transact_with(
+        &self,
+        context: &Context,
+        transaction: Transaction,
+        arrival: Arrival,
+    ) -> Result<Transacted, CommandError> {
+        transaction.put.iter().try_for_each(|put| check_key(&put.key))?;
+        self.commit_with(context, transaction, arrival).await
+    }
+
+    /// [`Service::transact`], also for keys that only the node writes.
     pub(super) async fn commit(
         &self,
         context: &Context,
+        transaction: Transaction,
+    ) -> Result<Transacted, CommandError> {
+        self.commit_with(context, transaction, Arrival::Required).await
+    }
+
+    async fn commit_with(
+        &self,
+        context: &Context,
         mut transaction: Transaction,
+        arrival: Arrival,
     ) -> Result<Transacted, CommandError> {
         transaction.counts().check()?;
-        self.let_publish(context, transaction.counts().messages as u64).await?;
+        let continuations = transaction.joins.iter().filter(|join| !join.queue.is_empty()).count();
+        self.let_publish(context, (transaction.counts().messages + continuations) as u64).await?;
         let mut is_routed = false;
         for (queue, messages) in &mut transaction.publish {
             is_routed |= queue == quorate_terms::routing::EXCHANGES;
             context.principal().remove_false_user_ids(context.namespace(), messages);
+        }
+        if !transaction.joins.is_empty() {
+            Box::pin(self.prepare_joins(context, &mut transaction)).await?;
         }
         let (routes, exchange_routes) = match context.namespace().contains('@') {
             true => Box::pin(self.probe(context, &mut transaction)).await?,
@@ -246,8 +298,11 @@ impl Service {
         let reasons = self.reasons(shard, transaction.settle.iter().map(|(_, _, range)| range));
         let command = transaction.into_command(shard, context.namespace().into(), reasons)?;
         let command = check(context, Transact { routes, exchange_routes, ..command }.into())?;
+        if let Some(Op::Transact(checked)) = command.op() {
+            context.served()?.key_use.note(checked);
+        }
         let again = is_routed.then(|| command.clone());
-        let done = match (self.propose_with::<Transact>(context, command, room).await, again) {
+        let mut done = match (self.propose_with::<Transact>(context, command, room).await, again) {
             (Err(CommandError::Refused(Refusal::Postponed)), Some(command)) => {
                 Box::pin(self.propose_postponed(context, command, cost)).await?
             }
@@ -267,10 +322,38 @@ impl Service {
             let positions = placed.map_or(&[][..], |placed| &placed.positions);
             tracer.stored(context, traced, positions, since);
         }
-        self.await_transit(context, done.transit, CALL_WAIT).await?;
+        if let Some(span) = done.transit
+            && Box::pin(self.has_arrived(context, span, arrival)).await?
+        {
+            done.transit = None;
+        }
         if buggify("node/transactions/lose_answer") {
             return Err(CommandError::Unknown);
         }
         Ok(done)
+    }
+
+    async fn has_arrived(
+        &self,
+        context: &Context,
+        span: Span,
+        arrival: Arrival,
+    ) -> Result<bool, CommandError> {
+        match arrival {
+            Arrival::Required => {
+                return self.await_transit(context, Some(span), CALL_WAIT).await.map(|()| true);
+            }
+            Arrival::Skip => return Ok(false),
+            Arrival::UnlessBlocked => {}
+        }
+        let deadline = Instant::now() + CALL_WAIT;
+        loop {
+            match self.await_transit(context, Some(span), BLOCKED_POLL).await {
+                Ok(()) => return Ok(true),
+                Err(CommandError::InTransit(_))
+                    if Instant::now() < deadline && !context.served()?.is_blocked(span)? => {}
+                Err(_) => return Ok(false),
+            }
+        }
     }
 }

@@ -324,12 +324,22 @@ bugs! {
     ConfirmedBeforeRelay = "confirmed-before-relay", "P2";
     /// A partition drops relayed messages for a queue whose definition has not arrived yet.
     RelayOvertakesDefinition = "relay-overtakes-definition", "P9";
+    /// Partition 0 forgets which relayed messages it has taken when their queue is deleted.
+    MarkerDiesWithQueue = "marker-dies-with-queue", "P5";
+    /// A source sends nothing new while partition 0 still has to pass an earlier message on.
+    OnwardBlocksSource = "onward-blocks-source", "P8";
+    /// A fan-in is counted in whichever partition a child runs.
+    FanInStaysLocal = "fan-in-stays-local", "P6";
+    /// An event is recorded in whichever partition its waiter or signal runs.
+    EventStaysLocal = "event-stays-local", "P9";
     /// A backup opens the shards' snapshots while relays go on.
     BackupWithoutPause = "backup-without-pause", "P6";
     /// A consumer with less credit than partitions gives none to the last ones.
     PartitionStarved = "partition-starved", "P11";
     /// A partition adopts the outdated definition of a partition 0 that has lost data.
     StaleDefinitionAdopted = "stale-definition-adopted", "P1";
+    /// A committed step keeps its handler waiting while its messages are in transit.
+    TransitHoldsHandler = "transit-holds-handler", "P8";
     /// A Kafka fetch of committed records returns those of an open transaction.
     FetchPastStable = "fetch-past-stable", "P15";
     /// A partition stores a late batch of a Kafka transaction that has ended.

@@ -50,9 +50,21 @@ def _codec_of(value: object) -> Codec[Any]:
     return Raw() if isinstance(value, BINARY) else ANY
 
 
+class Started(list["BaseTransaction"]):
+    """The transactions of one call of a handler. `job` names that call to the native worker."""
+
+    __slots__ = ("job",)
+    job: tuple[int, int, str]
+
+    def add(self, transaction: BaseTransaction) -> None:
+        transaction._job = self.job
+        self.append(transaction)
+
+
 class BaseTransaction:
     def __init__(self, link: Link) -> None:
         self._link = link
+        self._job: tuple[int, int, str] | None = None
         self._steps: list[object] = []
         self._data = bytearray()
         self._acked: list[Received[Any]] = []
@@ -113,6 +125,27 @@ class BaseTransaction:
         child = {"name": text("name", name), "index": integer("index", index, 0, of - 1), "of": of}
         return self._add(fan_in=child | self._outgoing(queue_name(queue), queue._codec, value, options))
 
+    def fan_in_timeout(
+        self,
+        name: str,
+        of: int,
+        timeout: Duration,
+        queue: BaseQueue[T],
+        value: T | Message[T],
+        **options: Unpack[MessageOptions],
+    ) -> Self:
+        """Publishes `value` if the fan-in lacks one of its `of` children after `timeout`.
+
+        Later children are late. Only a fan-in's first timeout counts.
+        """
+        step = {
+            "name": text("name", name),
+            "of": integer("of", of, 1, CHILDREN_MAX),
+            "timeout_ms": seconds("timeout", timeout) * 1000,
+        }
+        then = self._outgoing(queue_name(queue), queue._codec, value, options)
+        return self._add(fan_in_timeout=step | then)
+
     def wait_for_event(
         self,
         name: str,
@@ -130,7 +163,10 @@ class BaseTransaction:
         return self._add(wait_for_event=wait | then)
 
     def signal(self, name: str, value: object = None) -> Self:
-        """Signals an event with JSON of at most 4 KiB. Only the first signal of a name counts."""
+        """Signals an event with JSON of at most 4 KiB. Only the first signal of a name counts.
+
+        The commit's `outcomes` tell whether it came in time.
+        """
         event = json_text(value, "the event", EVENT_BYTES_MAX)
         return self._add(signal={"name": text("name", name), "json": event})
 
@@ -213,6 +249,8 @@ class BaseTransaction:
     async def _commit(self) -> Committed:
         steps, self._sent = self._unsent(), True
         self._is_decided = True
+        if self._job:
+            steps = [*steps, {"of_job": self._job}]
         try:
             done, _ = await self._link.call("commit", steps, self._data)
         except QuorateError as error:
@@ -222,4 +260,4 @@ class BaseTransaction:
         for message in self._acked:
             message._settled = True
         published = [Receipt(it["queue"], int(it["position"]), it["duplicate"]) for it in done["published"]]
-        return Committed(published, [int(version) for version in done["versions"]])
+        return Committed(published, [int(version) for version in done["versions"]], tuple(done["outcomes"]))

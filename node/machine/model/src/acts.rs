@@ -90,6 +90,7 @@ fn what(op: &Op) -> Option<(Act, String, String)> {
         | Op::SyncCatalogue(_)
         | Op::Relay(_)
         | Op::TrimRelayed(_)
+        | Op::AvoidPartitions(_)
         | Op::GiveNodeIds(_)
         | Op::RaiseVersion(_)
         | Op::BeginEpoch(_) => return None,

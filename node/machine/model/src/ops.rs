@@ -26,6 +26,7 @@ impl Naive {
         self.now_ms = self.now_ms.max(time_ms);
         self.is_first_version = version == 1;
         self.is_before_exchanges = version < 5;
+        self.has_joins = version >= 7;
         self.has_outboxes = version >= 6;
         self.trim_all();
     }
@@ -109,6 +110,7 @@ impl Naive {
             Op::PartitionQueue(command) => self.partition_queue(command),
             Op::Relay(command) => self.relay(command),
             Op::TrimRelayed(command) => self.trim_relayed(command),
+            Op::AvoidPartitions(command) => self.avoid_partitions(command),
             Op::CreateLog(_) | Op::UpdateLog(_) | Op::Append(_) | Op::Mark(_) | Op::TrimLog(_) => {
                 self.wrong.get_or_insert_with(|| format!("{} is left to another model", op.name()));
                 Err(invalid("log"))

@@ -1,7 +1,10 @@
 //! Tests of partitioned queues. Each shard is a state machine of its own, and the tests relay between them.
 
 mod exchanges;
+pub mod joins;
 pub mod largest;
+mod model;
+mod passing;
 mod random;
 mod relays;
 mod restored;
@@ -18,7 +21,6 @@ use quorate_machine::message::{Message, attributes};
 use quorate_machine::read::{self, Outbound, Waiting};
 use quorate_machine::reply::{Outcome, Refusal, Reply};
 use quorate_machine::tables::Table;
-use quorate_model::naive::Naive;
 use quorate_terms::partitions::bind;
 use quorate_terms::routing::EXCHANGES;
 
@@ -32,16 +34,7 @@ struct Cluster([World; 3]);
 
 impl Cluster {
     fn new() -> Self {
-        Self::of(World::new)
-    }
-
-    /// One whose shards are each compared with the reference model.
-    fn modelled() -> Self {
-        Self::of(|| World { naive: Some(Naive::default()), ..World::new() })
-    }
-
-    fn of(world: impl Fn() -> World) -> Self {
-        let mut cluster = Self([world(), world(), world()]);
+        let mut cluster = Self([World::new(), World::new(), World::new()]);
         (1..PARTITIONS).for_each(|at| drop(cluster.ok(at, add_partition(at))));
         cluster
     }
@@ -219,7 +212,7 @@ pub fn everything_new() -> Vec<Op> {
     };
     let relay = |(source, target), cargo: Cargo, queue: &str, parcel| {
         let (namespace, queue) = (bound(target), queue.into());
-        Op::from(Relay { namespace, source, cargo: cargo.into(), queue, parcels: vec![parcel] })
+        Op::from(Relay { namespace, source, cargo: cargo.into(), queue, parcels: vec![parcel], floor: 0 })
     };
     let subs = vec![SubDefinition { name: "default".into(), is_paused: true, ..SubDefinition::default() }];
     let definition = Definition {
