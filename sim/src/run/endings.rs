@@ -97,8 +97,7 @@ impl Run {
         let began = self.world.elapsed();
         self.pass(Duration::from_millis(rng.between(5000, 9000)))?;
         let period = began..self.world.elapsed();
-        let held_up = |run: &Self| Vec::from_iter(run.book.open().held_up(&period, impaired));
-        self.until_none(PROGRESS_MAX, held_up)
+        self.until_none(PROGRESS_MAX, |run| run.book.open().held_up(&period, impaired))
     }
 
     /// The manual has other steps for partition 0 of a partitioned namespace.

@@ -6,7 +6,7 @@
 //! | `flow-lost` | Confirmed work finishes |
 //! | `flow-phantom` | Refused work does not |
 //! | `flow-order` | Nothing overtakes a confirmed message of its key |
-//! | `flow-progress` | Work between healthy partitions finishes while another is down or full |
+//! | `flow-progress` | Work between healthy partitions is confirmed and finishes while another is impaired |
 //! | `fan-in` | A fan-in continues once, when all its children are done |
 //! | `signal` | A wait continues once, and with its event if a signal was confirmed in time |
 
@@ -331,18 +331,22 @@ impl Pages {
         (0..self.items.len()).filter(|number| is_healthy(&self.items[*number])).collect()
     }
 
-    /// One of those that has not finished.
-    pub(crate) fn held_up(
-        &mut self,
-        period: &Range<Duration>,
-        impaired: &BTreeSet<u32>,
-    ) -> Option<Violation> {
+    /// Of those, the first that has not finished and the first that has no confirmation.
+    pub(crate) fn held_up(&mut self, period: &Range<Duration>, impaired: &BTreeSet<u32>) -> Vec<Violation> {
         let healthy = self.healthy(period, impaired);
         self.judged_for_progress = healthy.len() as u64;
-        let late = Vec::from_iter(healthy.iter().filter(|number| self.items[**number].output.is_none()));
-        let what =
-            format!("is one of {} of {} that wait for partitions {impaired:?}", late.len(), healthy.len());
-        late.first().map(|number| self.violation(Sort::Liveness, "P8", "flow-progress", **number, &what))
+        let first = |state: &str, is_late: fn(&Item) -> bool| {
+            let late = Vec::from_iter(healthy.iter().filter(|number| is_late(&self.items[**number])));
+            let what = format!(
+                "is {state} while {impaired:?} is impaired, as are {} of {}",
+                late.len(),
+                healthy.len()
+            );
+            late.first().map(|number| self.violation(Sort::Liveness, "P8", "flow-progress", **number, &what))
+        };
+        let unfinished = first("unfinished", |item| item.output.is_none());
+        let unconfirmed = first("unconfirmed", |item| !matches!(item.outcome, Outcome::ConfirmedAt(_)));
+        unfinished.into_iter().chain(unconfirmed).collect()
     }
 
     /// The ledger's count changes, so its unfinished items may get other targets.
