@@ -84,7 +84,7 @@ fn removal_and_balancing_name_the_node_that_lacks_disk_space() {
     let plan = until("a reason", s(60), is_blocked);
     assert!(plan.contains("n4 has 0 MiB of disk space") && !plan.contains("is balanced"), "{plan}");
 
-    let removal = cluster.command(&["cluster", "remove", "n3"]).start();
+    let removal = cluster.command(&["cluster", "remove", "n3"]).timeout(s(300)).start();
     let reason = "no node can take the replica of n3: n4 has 0 MiB of disk space";
     until("the reason", s(60), || removal.complained().contains(reason).then_some(()));
     assert!(run(&cluster, "shard list").ok().stdout.contains(reason));

@@ -97,15 +97,22 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     if let Some(collector) = collector {
         Threads.run("quorate-traces", Box::pin(async move { collector.flush() })).join().await;
     }
-    let Err(why) = ended else { return Ok(()) };
-    let begin_anew = async || pod::begin_anew(&config).map_err(StartError::from);
+    match ended {
+        Ok(()) => Ok(()),
+        Err(why) => give_up(&config, &why).await,
+    }
+}
+
+/// Fails with what to do next. A removed node in a new pod first prepares its directory for joining again.
+async fn give_up(config: &Config, why: &Fatal) -> Result<(), Failure> {
+    let begin_anew = async || pod::begin_anew(config).map_err(StartError::from);
     if matches!(why, Fatal::Removed { .. }) && once_let_go(begin_anew).await? {
         return Err(Failure::new(
             why.to_string(),
             "restart the node: in this pod it will join as a new member",
         ));
     }
-    Err(failed(&config, &why))
+    Err(failed(config, why))
 }
 
 /// Whether a recovery has left the node out, and it is to start again as a new member.

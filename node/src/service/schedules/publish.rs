@@ -74,7 +74,7 @@ pub(in crate::service) async fn keep(service: Service, served: Arc<Served>) {
 
 impl Service {
     /// Publishes what is due in a shard that this node leads, and returns when the next schedule is due. It
-    /// lets a test cluster stop at each occurrence while it skips time. Those that cannot publish are ignored.
+    /// lets a test cluster stop at each occurrence while it skips time. Failing ones are ignored.
     ///
     /// # Errors
     /// The state cannot be read.
