@@ -7,7 +7,7 @@ from contextlib import closing, suppress
 import pika
 import pytest
 from conformance.harness.common import b64, until
-from pika.exceptions import AMQPConnectionError, AMQPError
+from pika.exceptions import AMQPConnectionError, AMQPError, NackError
 from pika.spec import Connection
 
 from harness.broker import output, running, running_with_tls
@@ -214,7 +214,8 @@ class TestUsers:
         owner.publish("", "a", exchange)
         assert warnings() == [False, False]
         cluster.http("PATCH", f"users/{login[0]}", {"revoke": [on_queue]})
-        owner.publish("", "b", exchange)
+        with pytest.raises(NackError):
+            owner.publish("", "b", exchange)
         assert warnings() == [True, True]
         root.channel.queue_bind(queue, exchange)
         owner.publish("", "c", exchange)

@@ -61,7 +61,8 @@ fn every_node_exports_the_documented_metrics() {
     assert!(found.iter().any(|(name, used)| name.contains(r#"resource="keys""#) && *used == 1.0), "{page}");
     assert_eq!(figure(r#"quorate_connections{port="http"}"#), 1.0, "this one");
     assert_eq!(figure(r#"quorate_refused_batches_total{reason="QUEUE_FULL"}"#), 1.0);
-    assert_eq!(figure(r#"quorate_refused_calls_total{reason="UNKNOWN_QUEUE"}"#), 1.0);
+    // The purge, and the command's question whether only a partition lacks the queue.
+    assert_eq!(figure(r#"quorate_refused_calls_total{reason="UNKNOWN_QUEUE"}"#), 2.0);
     assert_eq!(figure("quorate_delivery_seconds_count"), 1.0);
     assert_eq!(figure(r#"quorate_leader{shard="0"}"#), 1.0);
     assert_eq!(figure(r#"quorate_members{shard="0",role="voter"}"#), 3.0);

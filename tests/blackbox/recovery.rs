@@ -135,7 +135,7 @@ fn leader_with_a_corrupt_log_exits_without_data_loss() {
     cluster.node(leader).start();
     cluster.node(away).start();
     let ended = cluster.node(leader).wait_end(s(60));
-    ended.fails(1, &["is corrupt", "remove the member"]);
+    ended.fails(1, &["is corrupt", "keep the directory", "--rejoin"]);
 
     cluster.node(other).start();
     cluster.quorate(&["publish", "q", "afterwards"]).ok();

@@ -14,6 +14,8 @@ Prints the outcome: delivered, kept (nobody waits yet), late (the waiter has tim
 Examples:
   Approve an order:
     quorate signal approved-7 '{\"by\": \"anna\"}'
+  Signal without a value, and read the outcome in a script:
+    quorate signal paid/8 -o json
 ")]
 pub(super) struct Args {
     /// The event's name.

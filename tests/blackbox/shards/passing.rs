@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{pin, run, shards, start};
+use super::{pin, run, start};
 use crate::harness::curl::Curl;
 use crate::harness::{Cluster, s, until};
 
@@ -72,7 +72,7 @@ fn namespace_deletion_names_the_missing_queue_that_messages_wait_for() {
 fn messages_without_a_key_avoid_a_partition_whose_shard_is_down() {
     let mut cluster = start(2, &[]);
     run(&cluster, "namespace update default --partitions 2 --timeout 60s").ok();
-    pin(&cluster, shards(&cluster)[1]["id"].as_u64().expect("a data shard"), [0, 3, 4]);
+    pin(&cluster, 1, [0, 3, 4]);
     for queue in ["first", "second"] {
         run(&cluster, &format!("queue create {queue} --partitions 2")).ok();
     }
