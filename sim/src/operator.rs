@@ -157,6 +157,14 @@ impl Operator {
         })
     }
 
+    pub(crate) fn pause_balancing(&self, paused: bool) {
+        if self.layout.is_sharded() {
+            self.ask("set balancing", async move |desk| {
+                desk.client.cluster().set_balancing_paused(paused).await
+            });
+        }
+    }
+
     pub(crate) fn back_up(&self) -> Rc<Cell<Vec<Bytes>>> {
         self.ask("back up", async |desk| {
             let mut backup = desk.client.cluster().backup(None).await?;
@@ -307,6 +315,7 @@ impl Desk {
         let queues = self.home().queues();
         self.persist("delete the ledger", async || unless(Reason::UnknownQueue, queues.delete(LEDGER).await))
             .await;
+        tokio::time::sleep(Duration::from_millis(rng.below(800))).await;
         self.create_ledger(rng).await;
         self.book.open().ledger_since = interpose::elapsed();
     }

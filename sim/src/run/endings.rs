@@ -39,6 +39,8 @@ impl Run {
             return Ok(());
         }
         self.workload.stop_killing(&mut self.world);
+        // Otherwise a replica may move while the ending picks and stops its nodes.
+        self.operator.pause_balancing(true);
         let located = self.operator.locate();
         self.await_operator()?;
         self.await_members()?;
@@ -54,7 +56,8 @@ impl Run {
         if !played {
             self.history.note(format!("the ending {ending:?} is left out: no shard or partition fits"));
         }
-        Ok(())
+        self.operator.pause_balancing(false);
+        self.await_operator()
     }
 
     fn fill_a_partition(&mut self, rng: &mut Rng) -> Result<bool, Stop> {
