@@ -51,21 +51,7 @@ pub(super) async fn run(cx: Cx, plan: EverythingPlan, mut rng: Rng) {
                 let (name, settings) = (some_sub(&mut rng), settings(&mut rng, other));
                 drop(create_subscription::call(&cx, queue, name, &settings).await);
             }
-            5 => match rng.below(4) {
-                0 => drop(simple::list_subscriptions(&cx, queue).await),
-                1 => drop(simple::list_producers(&cx).await),
-                2 => {
-                    let name = some_sub(&mut rng);
-                    drop(simple::explain(&cx, queue, name).await);
-                    drop(simple::list_consumers(&cx, queue, name).await);
-                }
-                _ => {
-                    let (position, count) = (rng.between(1, 40), rng.between(0, 20));
-                    let there = anywhere(&cx, &mut rng);
-                    drop(read::call(&there, queue, position, count).await);
-                    drop(simple::trace(&there, queue, position).await);
-                }
-            },
+            5 => inspect(&cx, &mut rng, queue).await,
             6 => {
                 let lease_ms = rng.magnitude(100, 5000);
                 drop(update_subscription::call(&cx, queue, some_sub(&mut rng), lease_ms).await);
@@ -102,6 +88,25 @@ pub(super) async fn run(cx: Cx, plan: EverythingPlan, mut rng: Rng) {
             _ => work(&cx, &mut rng, queue).await,
         }
         cx.think(&mut rng, plan.every_ms).await;
+    }
+}
+
+/// Lists, explains, reads or traces.
+async fn inspect(cx: &Cx, rng: &mut Rng, queue: &str) {
+    match rng.below(4) {
+        0 => drop(simple::list_subscriptions(cx, queue).await),
+        1 => drop(simple::list_producers(cx).await),
+        2 => {
+            let name = some_sub(rng);
+            drop(simple::explain(cx, queue, name).await);
+            drop(simple::list_consumers(cx, queue, name).await);
+        }
+        _ => {
+            let (position, count) = (rng.between(1, 40), rng.between(0, 20));
+            let there = anywhere(cx, rng);
+            drop(read::call(&there, queue, position, count).await);
+            drop(simple::trace(&there, queue, position).await);
+        }
     }
 }
 
