@@ -238,7 +238,7 @@ impl Facts {
             | Op::SetSubOptions(_)
             | Op::Bind(_) => {}
             // The check of relays follows these.
-            Op::PartitionQueue(_) | Op::Relay(_) | Op::TrimRelayed(_) => {}
+            Op::PartitionQueue(_) | Op::Relay(_) | Op::TrimRelayed(_) | Op::AvoidPartitions(_) => {}
             // Only a drill has Kafka clients.
             Op::CreateLog(_) | Op::UpdateLog(_) | Op::Append(_) | Op::Mark(_) | Op::TrimLog(_) => {}
         }
@@ -368,7 +368,7 @@ pub(super) fn reason(refusal: &Refusal) -> &'static str {
         Refusal::NamespaceExists(_) => "NAMESPACE_EXISTS",
         Refusal::NamespaceInUse { .. } => "NAMESPACE_IN_USE",
         Refusal::UnknownExchange(_) => "UNKNOWN_EXCHANGE",
-        Refusal::InUse { .. } => "IN_USE",
+        Refusal::InUse { .. } | Refusal::AwaitsQueue(_) => "IN_USE",
         Refusal::QuotaReached { .. } => "QUOTA_REACHED",
         Refusal::UnknownQueue(_) => "UNKNOWN_QUEUE",
         Refusal::UnknownSubscription(_) => "UNKNOWN_SUBSCRIPTION",
@@ -390,6 +390,7 @@ pub(super) fn reason(refusal: &Refusal) -> &'static str {
         Refusal::QueueFull { .. }
         | Refusal::LagReached { .. }
         | Refusal::CopiesPending { .. }
+        | Refusal::Stopped(_)
         | Refusal::TransitFull { .. } => "QUEUE_FULL",
         Refusal::PartitionRequired { .. } => "PARTITION_REQUIRED",
         Refusal::TooFewPartitions(_) => "TOO_FEW_PARTITIONS",

@@ -29,8 +29,9 @@ const USED: &[(&str, &[&str])] = &[
     ("Op::PlaceNamespace", &[]),
     ("Op::ClosePlacement", &[]),
     ("Op::SyncCatalogue", &[]),
-    ("rpc AddPartitions", &[]), // in `operator.rs` and `flows/`, like the next four
+    ("rpc AddPartitions", &[]), // in `operator.rs` and `flows/`, like the next five
     ("rpc Repartition", &[]),
+    ("Op::AvoidPartitions", &[]),
     ("Op::PartitionQueue", &[]),
     ("Op::Relay", &[]),
     ("Op::TrimRelayed", &[]),
