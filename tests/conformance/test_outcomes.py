@@ -1,5 +1,7 @@
 """What the steps of fan-ins and events report, and the timeout of a fan-in."""
 
+import time
+
 from harness.common import HOUR_MS, b64, pick
 from harness.driver import Driver, fan_in, fan_in_timeout, signal, wait_for_event
 from harness.entries import Needs, everywhere
@@ -59,6 +61,8 @@ def test_an_incomplete_fan_in_times_out_once(layout: Layout, client: Driver) -> 
     assert [outcome(client, child(it)) for it in (0, 2, 2)] == ["kept", "kept", "duplicate"]
     assert outcome(client, fan_in_timeout(ready.name, 3, 200, failed, key)) == "kept"
     client.consumer(failed)
+    time.sleep(0.3)
+    layout.freeze()  # like a dead letter, the message waits for quota
     delivery = client.settle(client.next())
     assert pick(delivery, "value", "key", "timed_out") == (key, b64(key), True)
     assert delivery["headers"] == {"quorate-timeout": b64("2 of 3 done; missing: 1")}

@@ -122,15 +122,18 @@ class AtQuota(Layout):
     def hold_step(self, driver: Driver, command: Json) -> None:
         """A handler's transaction must wait at the quota: the worker tries it again, and stores nothing."""
         before = self.contents()
-        setbacks = self.setbacks()
+        counters = self.counters()
+        # A fan-in or an event that has begun needs no quota for its record.
+        may_pass = any(step["op"] in ("fan_in", "signal") for step in command.get("steps", ()))
         driver.write(command)
 
         def decided() -> Counter[str] | None:
-            new = self.setbacks() - setbacks
-            return new if new["QUOTA_REACHED"] >= 2 or new["PRECONDITION_FAILED"] or new["failed"] else None
+            new = self.counters() - counters
+            is_over = new["PRECONDITION_FAILED"] or new["failed"] or (may_pass and new["acknowledged"])
+            return new if new["QUOTA_REACHED"] >= 2 or is_over else None
 
         if until("a step that waits for quota", decided)["QUOTA_REACHED"] == 0:
-            return  # it was rejected for another cause, which the scenario checks
+            return  # it has passed or was rejected for another cause, which the scenario checks
         assert self.contents() == before, "a refused step stored something"
         self.refused.append("finish")
         self.freeze()
@@ -139,9 +142,10 @@ class AtQuota(Layout):
         usage = self.usage()
         return self.http("GET", "overview")["totals"]["published"], usage["queues"], usage["keys"]
 
-    def setbacks(self) -> Counter[str]:
-        """Refused calls by reason, and failed attempts."""
-        counts = Counter(failed=self.http("GET", "overview")["totals"]["failed"])
+    def counters(self) -> Counter[str]:
+        """Refused calls by reason, failed attempts and acknowledgements."""
+        totals = self.http("GET", "overview")["totals"]
+        counts = Counter(failed=totals["failed"], acknowledged=totals["acknowledged"])
         for node in self.cluster.nodes:
             for reason, count in REFUSALS.findall(node.request("GET", "/metrics")[1].decode()):
                 counts[reason] += int(count)
