@@ -5,14 +5,18 @@ import { createServer, type AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { expect } from '@playwright/test';
+import { commit } from './steps';
 
 export function binary(): string {
   if (!process.env.QUORATE_BIN) throw new Error('set QUORATE_BIN to the quorate binary');
   return resolve(process.env.QUORATE_BIN);
 }
 
+/** 0 lets the system choose. */
+let nextPort = Number(process.env.CONSOLE_FIRST_PORT ?? 0);
+
 async function freeAddresses(count: number): Promise<string[]> {
-  const servers = Array.from({ length: count }, () => createServer().listen(0, '127.0.0.1'));
+  const servers = Array.from({ length: count }, () => createServer().listen(nextPort && nextPort++, '127.0.0.1'));
   await Promise.all(servers.map((server) => once(server, 'listening')));
   const addresses = servers.map((server) => `127.0.0.1:${(server.address() as AddressInfo).port}`);
   await Promise.all(servers.map((server) => once(server.close(), 'close')));
@@ -75,6 +79,12 @@ export class Cluster {
   cli(namespace: string, ...args: string[]) {
     const env = { QUORATE_ENDPOINT: `http://${this.address('n1', 'client')}`, QUORATE_NAMESPACE: namespace };
     execFileSync(binary(), args, { env });
+  }
+
+  /** Commits steps of fan-ins and events. */
+  async commit(namespace: string, ...steps: Buffer[]) {
+    const [leader] = await this.roles();
+    await commit(`http://${this.address(leader, 'client')}`, namespace, steps);
   }
 
   async kill(name: string) {

@@ -10,6 +10,8 @@ export interface Call {
   params?: Params;
   headers?: Record<string, string>;
   json?: unknown;
+  /** In place of `json`, for a user's JSON, whose numbers must keep their digits. */
+  jsonText?: string;
 }
 
 export class ApiError extends Error {
@@ -37,8 +39,11 @@ export function onUnauthorized(listener: () => void) {
 /** Relative, so that the console works behind a path prefix. */
 export const urlOf = (call: Call): string => `v1/${call.path}${queryString(call.params ?? {})}`;
 
+export const bodyOf = (call: Call): string | undefined =>
+  call.json === undefined ? call.jsonText : JSON.stringify(call.json);
+
 export const headersOf = (call: Call): Record<string, string> => ({
-  ...(call.json !== undefined && { 'Content-Type': 'application/json' }),
+  ...((call.json !== undefined || call.jsonText !== undefined) && { 'Content-Type': 'application/json' }),
   ...call.headers,
 });
 
@@ -49,7 +54,7 @@ export async function request(call: Call, signal?: AbortSignal): Promise<Respons
     method: call.method,
     // The session cookie counts only with this header, which other sites cannot send.
     headers: { ...headersOf(call), 'X-Requested-With': 'console' },
-    body: call.json === undefined ? undefined : JSON.stringify(call.json),
+    body: bodyOf(call),
     signal,
   });
   if (response.ok) return response;

@@ -1,4 +1,5 @@
 <script lang="ts">
+  import { bodyOf } from '../api/client';
   import { asCli, asCurl, type Command } from '../api/commands/command';
   import { t } from '../i18n';
   import Code from './Code.svelte';
@@ -6,7 +7,7 @@
   let { command }: { command: Command } = $props();
 
   const LENGTH_MAX = 20_000;
-  const isLong = $derived(JSON.stringify(command.call.json ?? '').length > LENGTH_MAX);
+  const isLong = $derived((bodyOf(command.call) ?? '').length > LENGTH_MAX);
 </script>
 
 <div class="equivalent">

@@ -1,11 +1,13 @@
 <script lang="ts">
   import QuestionDialog from '../components/QuestionDialog.svelte';
+  import SignalDialog from '../components/SignalDialog.svelte';
   import UnparkDialog from '../components/UnparkDialog.svelte';
   import { feedback } from '../state/feedback.svelte';
 
   function close() {
     feedback.question = undefined;
     feedback.unparking = undefined;
+    feedback.signalling = undefined;
   }
 
   // A question must not outlive the screen and the namespace that it was asked in.
@@ -14,6 +16,7 @@
 
 {#if feedback.question}<QuestionDialog question={feedback.question} onclose={close} />{/if}
 {#if feedback.unparking}<UnparkDialog {...feedback.unparking} onclose={close} />{/if}
+{#if feedback.signalling}<SignalDialog event={feedback.signalling} onclose={close} />{/if}
 
 <div role="status">
   {#if feedback.notice}<p>{feedback.notice}</p>{/if}

@@ -1,4 +1,5 @@
 import type { Command } from '../api/commands/command';
+import type { EventName } from '../api/commands/events';
 import type { Source, UnparkRequest } from '../api/types';
 
 /** An action that needs no input, only consent. */
@@ -22,7 +23,9 @@ export interface Unparking {
 }
 
 /** Dialogs live above the screens, so that a poll that removes their button does not close them. */
-export const feedback = $state<{ question?: Question; unparking?: Unparking; notice?: string }>({});
+export const feedback = $state<{ question?: Question; unparking?: Unparking; signalling?: EventName; notice?: string }>(
+  {},
+);
 
 export function ask(question: Question) {
   feedback.question = question;
@@ -30,6 +33,10 @@ export function ask(question: Question) {
 
 export function askToUnpark(action: Unparking['action'], source: Source, selection: UnparkRequest = {}) {
   feedback.unparking = { action, source, selection };
+}
+
+export function askToSignal(event: EventName) {
+  feedback.signalling = event;
 }
 
 let timer: ReturnType<typeof setTimeout>;

@@ -1,7 +1,7 @@
 import { commandLine, quote, type Options } from '../../lib/shell';
 import { cluster } from '../../state/cluster.svelte';
 import { session } from '../../state/session.svelte';
-import { headersOf, urlOf, type Call } from '../client';
+import { bodyOf, headersOf, urlOf, type Call } from '../client';
 
 /** A change, as a request and as the command line that does the same. */
 export interface Command {
@@ -36,6 +36,7 @@ export function asCurl(call: Call): string {
   words.push(quote(new URL(urlOf(call), location.href).href));
   if (session.identity?.user) words.push('-H "Authorization: Bearer $TOKEN"');
   for (const [name, value] of Object.entries(headersOf(call))) words.push('-H', quote(`${name}: ${value}`));
-  if (call.json !== undefined) words.push('--data-raw', quote(JSON.stringify(call.json)));
+  const body = bodyOf(call);
+  if (body !== undefined) words.push('--data-raw', quote(body));
   return words.join(' ');
 }

@@ -54,6 +54,7 @@ export const messages = {
   'messages.header': 'Header: name=value',
   'messages.headerHint': 'Write the header as name=value.',
   'messages.newest': 'Newest first',
+  'messages.noneOpen': 'No unfinished message is stored.',
   'messages.oldest': 'Oldest first',
   'messages.order': 'Sorting',
   'messages.searched': 'No match so far. The next page searches on from position {next}.',

@@ -135,7 +135,7 @@ export const queues = {
   'why.concurrency_limit':
     'The limit of {limit#message/messages} at a time is reached{tenant}; {n#message waits/messages wait} for a free place.',
   'why.consumers': 'Show consumers',
-  'why.delayed': '{n#message is/messages are} not due yet.',
+  'why.delayed': '{n#message waits/messages wait} for {n?its/their} time or for an event.',
   'why.empty': 'Every message is done.',
   'why.failed': '{n#message waits/messages wait} for a retry.',
   'why.fine': 'Nothing blocks delivery.',

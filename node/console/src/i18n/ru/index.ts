@@ -1,9 +1,10 @@
 import { admin } from './admin';
 import { common } from './common';
 import { exchanges } from './exchanges';
+import { joins } from './joins';
 import { kafka } from './kafka';
 import { messages } from './messages';
 import { partitions } from './partitions';
 import { queues } from './queues';
 
-export const ru = { ...common, ...queues, ...exchanges, ...kafka, ...messages, ...partitions, ...admin };
+export const ru = { ...common, ...queues, ...exchanges, ...joins, ...kafka, ...messages, ...partitions, ...admin };

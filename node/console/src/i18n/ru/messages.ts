@@ -55,6 +55,7 @@ export const messages: typeof english = {
   'messages.header': 'Заголовок: имя=значение',
   'messages.headerHint': 'Укажите заголовок в виде имя=значение.',
   'messages.newest': 'Сначала новые',
+  'messages.noneOpen': 'Незавершённых сообщений не хранится.',
   'messages.oldest': 'Сначала старые',
   'messages.order': 'Сортировка',
   'messages.searched': 'Совпадений пока нет. Следующая страница продолжит поиск с позиции {next}.',

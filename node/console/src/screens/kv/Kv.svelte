@@ -11,10 +11,15 @@
   import Table from '../../components/Table.svelte';
   import Time from '../../components/Time.svelte';
   import { t } from '../../i18n';
+  import { joinOf, stateAt } from '../../lib/joins';
   import { visible } from '../../lib/visible';
+  import { cluster } from '../../state/cluster.svelte';
   import { ask } from '../../state/feedback.svelte';
   import { poll } from '../../state/poll.svelte';
   import { link, route } from '../../state/route.svelte';
+  import JoinBadge from '../joins/JoinBadge.svelte';
+  import SignalButton from '../joins/SignalButton.svelte';
+  import { joinWords } from '../joins/words';
   import { preview } from '../messages/preview';
   import EditEntry from './EditEntry.svelte';
 
@@ -27,6 +32,8 @@
   const partitions = $derived(
     nearby.data?.namespaces.find((it) => it.name === route.namespace)?.partition_shards?.length ?? 0,
   );
+  const joins = $derived(new Map(list.data?.entries.map((it) => [it.key, joinOf(it)])));
+  const hasJoins = $derived([...joins.values()].some(Boolean));
   let editing = $state.raw<Entry>();
 
   const remove = ({ key, version }: Entry) =>
@@ -57,6 +64,7 @@
         columns={[
           t('common.key'),
           t('common.value'),
+          ...(hasJoins ? [t('join.meaning')] : []),
           { label: t('kv.version'), numeric: true },
           t('common.expires'),
           '',
@@ -65,14 +73,24 @@
         id={(it) => it.key}
       >
         {#snippet cells(entry)}
+          {const join = $derived(joins.get(entry.key))}
           <td class="strong">{visible(entry.key)}</td>
           <td class="fill mono">{preview({ body: entry.value, body_base64: entry.value_base64 })}</td>
+          {#if hasJoins}
+            <td class="wrap">
+              {#if join}<div class="meaning"><JoinBadge {join} /> {joinWords(join)}</div>{/if}
+            </td>
+          {/if}
           <td class="numeric">{entry.version}</td>
           <td class="muted"><Time at={entry.expires_at} /></td>
           <td class="actions">
             {#if entry.key.startsWith(SCHEDULE_PREFIX)}
               <a class="button" href={link('schedules')}>{t('nav.schedules')}</a>
             {:else}
+              {#if join && stateAt(join, cluster.now) === 'waiting'}<SignalButton
+                  name={join.name}
+                  partition={route.partition}
+                />{/if}
               <button onclick={() => (editing = entry)}>{t('common.edit')}</button>
               <button class="danger" onclick={() => remove(entry)}>{t('common.delete')}</button>
             {/if}
@@ -85,3 +103,9 @@
 </Page>
 
 {#if editing}<EditEntry entry={editing} onclose={() => (editing = undefined)} />{/if}
+
+<style>
+  .meaning {
+    width: min(28vw, 52ch);
+  }
+</style>

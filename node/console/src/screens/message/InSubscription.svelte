@@ -21,5 +21,6 @@
   {position}
   id={own && id}
   progress={own ?? progress}
+  content={message}
   title={t('settings.sub', { name: progress.subscription })}
 />

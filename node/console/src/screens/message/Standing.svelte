@@ -2,14 +2,17 @@
 <script lang="ts">
   import type { Snippet } from 'svelte';
   import { cancelById } from '../../api/commands/messages';
-  import type { Progress, Status } from '../../api/types';
+  import type { Content, Progress, Status } from '../../api/types';
   import Block from '../../components/Block.svelte';
   import Time from '../../components/Time.svelte';
   import { t } from '../../i18n';
   import { fromBase64, exactText, hexPage } from '../../lib/bytes';
   import { prettyJson } from '../../lib/json';
   import { visible } from '../../lib/visible';
+  import { waitOf, type Wait } from '../../lib/waits';
   import { ask } from '../../state/feedback.svelte';
+  import SignalButton from '../joins/SignalButton.svelte';
+  import { originWords } from '../joins/words';
   import StateBadge from '../messages/StateBadge.svelte';
   import UnparkButtons from '../messages/UnparkButtons.svelte';
   import Failures from './Failures.svelte';
@@ -20,13 +23,20 @@
     position: number;
     id?: string | null;
     progress: Progress & Partial<Status>;
+    content?: Content;
+    /** Overrides what the message alone shows about its wait. */
+    wait?: Wait;
     title: string;
     href?: string;
     children?: Snippet;
   }
-  let { queue, partition, position, id, progress, title, href, children }: Props = $props();
+  let { queue, partition, position, id, progress, content, wait: known, title, href, children }: Props = $props();
 
   const { state, attempt, consumer, due_at, finished_at } = $derived(progress);
+  const wait = $derived(known ?? waitOf(id ?? content?.id, progress, content));
+  const isWaiting = $derived(wait?.phase === 'waiting');
+  const origin = $derived(isWaiting ? undefined : originWords(wait, content));
+  const dueLabel = $derived(isWaiting ? 'wait.timesOut' : 'status.due');
 
   function report(name: 'progress' | 'result'): string | undefined {
     const [json, base64] = [progress[name], progress[`${name}_base64`]];
@@ -49,11 +59,11 @@
   <div class="row spread">
     <div class="row">
       <svelte:element this={href ? 'a' : 'span'} class="strong" {href}>{visible(title)}</svelte:element>
-      <StateBadge {progress} />
+      <StateBadge {progress} {wait} />
       <span class="muted">
-        {#if attempt > 0 && state !== 'parked'}{t('message.attemptOf', { n: attempt })}{/if}
+        {#if attempt > 0 && state !== 'parked' && !isWaiting}{t('message.attemptOf', { n: attempt })}{/if}
         {#if consumer}· {visible(consumer)}{/if}
-        {#if due_at}· {t(state === 'leased' ? 'status.leaseEnds' : 'status.due')} <Time at={due_at} />{/if}
+        {#if due_at}· {t(state === 'leased' ? 'status.leaseEnds' : dueLabel)} <Time at={due_at} />{/if}
         {#if finished_at}· <Time at={finished_at} />{/if}
       </span>
     </div>
@@ -64,9 +74,11 @@
           selection={{ from_position: position, to_position: position }}
         />
       {/if}
+      {#if wait && isWaiting}<SignalButton name={wait.name} {partition} />{/if}
       {#if id && state !== 'done'}<button class="danger" onclick={() => cancel(id)}>{t('delayed.cancel')}</button>{/if}
     </div>
   </div>
+  {#if origin}<p>{origin}</p>{/if}
   {@render children?.()}
   <Failures failures={progress.failures} />
   {#each ['progress', 'result'] as const as name (name)}

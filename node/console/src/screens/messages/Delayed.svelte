@@ -5,9 +5,11 @@
   import Field from '../../components/Field.svelte';
   import { t } from '../../i18n';
   import { relative } from '../../i18n/format';
+  import { eventName } from '../../lib/joins';
   import { localInput } from '../../lib/time';
   import { cluster } from '../../state/cluster.svelte';
   import { ask } from '../../state/feedback.svelte';
+  import SignalButton from '../joins/SignalButton.svelte';
   import MessageTable from './MessageTable.svelte';
 
   let { source }: { source: Source } = $props();
@@ -41,7 +43,9 @@
 </script>
 
 <MessageTable {source} search={{ state: 'delayed' }} empty={t('delayed.empty')}>
-  {#snippet actions({ position, due_at })}
+  {#snippet actions({ position, due_at, id })}
+    {const name = $derived(eventName(id))}
+    {#if name}<SignalButton {name} partition={source.partition} />{/if}
     <button onclick={() => dueNow(position)}>{t('delayed.now')}</button>
     <button onclick={() => move(position, new Date(due_at ?? cluster.now))}>{t('delayed.move')}</button>
     <button class="danger" onclick={() => cancel(position)}>{t('delayed.cancel')}</button>

@@ -7,4 +7,4 @@
 </script>
 
 <h2>{t('messages.head')}</h2>
-<MessageTable {source} search={{}} only={4} empty={t('why.empty')} />
+<MessageTable {source} search={{}} only={4} empty={t('messages.noneOpen')} />

@@ -11,6 +11,7 @@
   import { hasKey, keyLabel } from '../../lib/keys';
   import type { Params } from '../../lib/query';
   import { visible } from '../../lib/visible';
+  import { waitOf } from '../../lib/waits';
   import { keyLink } from '../../state/links';
   import { poll } from '../../state/poll.svelte';
   import { linkHere, route } from '../../state/route.svelte';
@@ -94,6 +95,7 @@
     >
       {#snippet cells(message)}
         {const position = $derived(message.position)}
+        {const wait = $derived(waitOf(message.id, message, message))}
         <td>
           {#if onSelected}
             <input
@@ -105,7 +107,7 @@
           {/if}
           <a class="strong" href={linkHere({ message: position })}>#{position}</a>
         </td>
-        <td><StateBadge progress={message} /></td>
+        <td><StateBadge progress={message} {wait} /></td>
         {#if has.id}<td><span class="clip">{visible(message.id ?? '')}</span></td>{/if}
         {#if has.key}
           <td>
@@ -118,7 +120,7 @@
         {:else}
           <td class="fill mono">{preview(message)}</td>
         {/each}
-        <td><StateNote progress={message} /></td>
+        <td><StateNote progress={message} content={message} {wait} /></td>
         <td class="muted"><Time at={message.published_at} /></td>
         {#if actions}<td class="actions">{@render actions(message)}</td>{/if}
       {/snippet}

@@ -3,7 +3,8 @@
   import { t } from '../../i18n';
   import { hasKey, keyOf } from '../../lib/keys';
   import { askToUnpark } from '../../state/feedback.svelte';
-  import { keyLink, queueLink } from '../../state/links';
+  import { keyLink, queueLink, searchLink } from '../../state/links';
+  import { link } from '../../state/route.svelte';
   import { isUnnamedKey, LIMITS } from './obstacles';
   import { askToSwitch } from './pause';
 
@@ -19,6 +20,10 @@
 
 {#if LIMITS.includes(kind)}
   <a class={linkLook} href={queueLink(source, 'settings')}>{t('why.limits')}</a>
+{:else if kind === 'fan_in'}
+  <a class={linkLook} href={searchLink(obstacle.name ?? '')}>{t('why.findName')}</a>
+{:else if kind === 'step_rejected'}
+  <a class={linkLook} href={link('kv', { prefix: obstacle.name })}>{t('why.showRecord')}</a>
 {:else if hasKey(obstacle)}
   <a class={linkLook} href={keyLink(source, obstacle)}>{t('key.history')}</a>
 {:else if kind === 'parked' || kind === 'delayed'}

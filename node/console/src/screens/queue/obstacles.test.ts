@@ -50,3 +50,8 @@ test('a message waits only for its own key and tenant', () => {
   const cause = (key: string, tenant: string) => obstacleOf({ position: 5, key, headers: { tenant } }, obstacles)?.kind;
   expect([cause('a', 'acme'), cause('b', 'acme'), cause('acme', 'a')]).toEqual(['blocked', 'rate_limit', undefined]);
 });
+
+test('a queue that waits for a fan-in is not finished, and a fault still leads', () => {
+  expect(rank(['no_consumer', 'fan_in', 'empty'], {})).toEqual(['fan_in info', 'no_consumer neutral']);
+  expect(rank(['fan_in', 'step_rejected', 'parked'], {})).toEqual(['parked bad', 'step_rejected warn', 'fan_in info']);
+});

@@ -19,6 +19,9 @@ export const LIMITS: Kind[] = ['concurrency_limit', 'rate_limit'];
 /** A working subscription has these too, so they are trouble only if it has stalled. */
 export const BUSY: Kind[] = ['held', 'active', 'leased', 'no_credit'];
 
+/** They concern the whole queue, although partition 0 reports them. */
+export const JOINS: Kind[] = ['step_rejected', 'fan_in'];
+
 /** The same rule by which the overview calls a subscription stalled. */
 export const isStalled = (stats: Figures) =>
   stats.ready + stats.leased > 0 && stats.acknowledged_per_second === 0 && stats.oldest_age_ms >= 60_000;
@@ -62,14 +65,18 @@ export function ranked(obstacles: Obstacle[], stats: Figures): Ranked[] {
   if (stats.ready > 0) troubles.push('no_consumer');
   troubles.push(...LIMITS);
   if (isStalled(stats)) troubles.push(...BUSY);
+  troubles.push(...JOINS);
   const rank = ({ kind }: Obstacle) => (troubles.includes(kind) ? troubles.indexOf(kind) : troubles.length);
   const weight = (it: Obstacle) => size(it, stats) * (PARKED.includes(it.kind) ? PARKED_WEIGHT : 1);
   const severity = (kind: Kind) => {
     if (kind === 'unavailable' || PARKED.includes(kind)) return 'bad';
-    if (LIMITS.includes(kind)) return 'info';
+    if (kind === 'fan_in' || LIMITS.includes(kind)) return 'info';
     return troubles.includes(kind) ? 'warn' : 'neutral';
   };
+  // A queue that waits for a fan-in has no messages, but is not finished.
+  const isWaiting = obstacles.some((it) => it.kind === 'fan_in');
   return [...merged(obstacles), ...totals(obstacles, stats)]
+    .filter((it) => !isWaiting || it.kind !== 'empty')
     .toSorted((a, b) => weight(b) - weight(a) || rank(a) - rank(b) || b.count - a.count)
     .map((it) => ({ ...it, severity: severity(it.kind) }));
 }

@@ -12,13 +12,13 @@
   import { sentence } from '../queue/sentence';
   import { placeOf, type Step } from './timeline';
 
-  let { step, text, href }: { step: Step; text: string; href: string } = $props();
+  let { step, href }: { step: Step; href: string } = $props();
 
   const { source, position, progress } = $derived(step);
   const waits = $derived(progress.with_key || progress.state === 'ready');
 
   // The id is found even where the scan did not reach its message.
-  const stored = poll(() => (waits && !step.content ? reads.search(source, { id: text }, 1) : undefined), 0);
+  const stored = poll(() => (waits && !step.content ? reads.search(source, { id: step.id }, 1) : undefined), 0);
   const content = $derived(step.content ?? stored.data?.messages[0]);
   const explanation = poll(() => (progress.state === 'ready' ? reads.explain(source) : undefined), 0);
 
@@ -33,8 +33,10 @@
   queue={source.queue}
   partition={source.partition}
   {position}
-  id={step.hasStatus ? text : content?.id}
+  id={step.id}
   {progress}
+  {content}
+  wait={step.wait}
   title="{placeOf(source)} #{position}"
   {href}
 >

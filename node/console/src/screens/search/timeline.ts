@@ -1,4 +1,7 @@
+import type { Order } from '../../api/order';
 import type { Content, Matches, Progress, Source, Status } from '../../api/types';
+import type { Wait } from '../../lib/waits';
+import { hasWord, isPartOf } from '../../lib/words';
 
 /** One message in one subscription. */
 export interface Step {
@@ -8,7 +11,10 @@ export interface Step {
   progress: Progress & Partial<Status>;
   /** Absent if only its status is known. */
   content?: Content;
-  /** The text is its id. */
+  id?: string | null;
+  /** Set if its id is an event's. */
+  wait?: Wait;
+  /** The text, or one of the order's events, is its id. */
   hasStatus: boolean;
   /** The text is its id, key or a header's value, not only a part of its body. */
   isExact: boolean;
@@ -16,23 +22,19 @@ export interface Step {
   isWhole: boolean;
 }
 
-function hasWord(body: string, text: string): boolean {
-  const escaped = text.replace(/[\\^$.*+?()[\]{}|/]/g, '\\$&');
-  return new RegExp(`(?<![\\p{L}\\p{N}_-])${escaped}(?![\\p{L}\\p{N}_-])`, 'u').test(body);
-}
-
 export const idOf = ({ source, position }: Step): string => JSON.stringify([source, position]);
 
-/** Everything that a search found: whole matches first, in the order of publication. */
-export function timeline(text: string, found: Matches[]): Step[] {
-  const steps = found.flatMap(({ queue, subscription: sub, partition, status, messages }) => {
+/** The steps that a search for one text found. */
+function stepsOf(text: string, found: Matches[]): Step[] {
+  return found.flatMap(({ queue, subscription: sub, partition, status, messages }) => {
     const step = (progress: Progress & Pick<Status, 'position' | 'published_at'>, content?: Content): Step => {
       const names = content ? [content.id, content.key, ...Object.values(content.headers).flat()] : [text];
       const { position, published_at } = progress;
       const [hasStatus, isExact] = [progress === status, names.includes(text)];
       const isWhole = isExact || hasWord(content?.body ?? '', text);
       const source = { queue, sub, partition };
-      return { source, position, published_at, progress, content, hasStatus, isExact, isWhole };
+      const id = content ? content.id : text;
+      return { source, position, published_at, progress, content, id, hasStatus, isExact, isWhole };
     };
     const others = messages.filter((it) => it.position !== status?.position).map((it) => step(it, it));
     return status
@@ -45,7 +47,20 @@ export function timeline(text: string, found: Matches[]): Step[] {
         ]
       : others;
   });
-  return steps.sort(
+}
+
+/** Everything that a search found, with its waits: whole matches first, in the order of publication. */
+export function timeline(text: string, found: Matches[], waits: Order['waits'] = []): Step[] {
+  const steps = new Map(stepsOf(text, found).map((it) => [idOf(it), it]));
+  for (const { id, found } of waits) {
+    for (const step of stepsOf(id, found.subscriptions).filter((it) => it.id === id)) {
+      const known = steps.get(idOf(step));
+      // An event that is named after the order is the order's own, whatever its message holds.
+      const fit = known && !isPartOf(id, text) ? known : step;
+      steps.set(idOf(step), { ...step, isExact: fit.isExact, isWhole: fit.isWhole });
+    }
+  }
+  return [...steps.values()].sort(
     (a, b) => +b.isWhole - +a.isWhole || a.published_at.localeCompare(b.published_at) || a.position - b.position,
   );
 }
@@ -58,7 +73,7 @@ export function highlights(steps: Step[]): Step[] {
   const isDone = (it: Step) => it.progress.state === 'done';
   // Another order must not lead, with its buttons, because its name merely contains the text.
   const sorted = (steps.some((it) => it.isWhole) ? steps.filter((it) => it.isWhole) : steps)
-    .filter((it) => !isDone(it) || it.hasStatus)
+    .filter((it) => !isDone(it) || (it.hasStatus && it.wait?.phase !== 'replaced'))
     .sort((a, b) => +isDone(a) - +isDone(b) || +b.isExact - +a.isExact || urgency(a) - urgency(b));
   const place = ({ source }: Step) => JSON.stringify(source);
   const firsts = new Map(sorted.toReversed().map((it) => [place(it), it]));
