@@ -95,8 +95,8 @@ impl Transaction {
         self.with_join(JoinKind::Child, format!("{FAN_IN_PREFIX}{name}"), join)
     }
 
-    /// Gives the fan-in `name`, which has `of` children, a timeout. If it is incomplete by then, this `message`
-    /// of at most 45 KiB is published instead of the children's, and later children are
+    /// Gives the fan-in `name`, which has `of` children, a timeout. If it is incomplete by then, this
+    /// `message` of at most 45 KiB is published instead of the children's, and later children are
     /// [late](StepOutcome::Late). [`Delivery::timed_out`] recognises the message.
     ///
     /// Add it to the transaction that publishes the children. Only a fan-in's first timeout counts.

@@ -153,15 +153,7 @@ fn text(obstacle: &Obstacle, part: &Part, Watched { queue, sub, .. }: &Watched) 
             who(consumer),
             rfc3339(*until_ms)
         ),
-        Obstacle::FanIn { name, done, of, missing, until_ms } => {
-            of_fan_in(name, *done, *of, missing, *until_ms)
-        }
-        Obstacle::StepRejected { reason, steps, .. } => format!(
-            "{} of fan-ins or events from other partitions had no effect; the last: {}",
-            many(*steps, "step"),
-            printable(reason.as_bytes(), 512)
-        ),
-        other => of_limit(other),
+        other => of_limit_or_join(other),
     }
 }
 
@@ -176,8 +168,16 @@ fn of_fan_in(name: &str, done: u32, of: u32, missing: &[u32], until_ms: u64) -> 
     format!("fan-in {name}: {done} of {of} done; missing: {}{more}; {end}", listed.join(", "))
 }
 
-fn of_limit(obstacle: &Obstacle) -> String {
+fn of_limit_or_join(obstacle: &Obstacle) -> String {
     match obstacle {
+        Obstacle::FanIn { name, done, of, missing, until_ms } => {
+            of_fan_in(name, *done, *of, missing, *until_ms)
+        }
+        Obstacle::StepRejected { reason, steps, .. } => format!(
+            "{} of fan-ins or events from other partitions had no effect; the last: {}",
+            many(*steps, "step"),
+            printable(reason.as_bytes(), 512)
+        ),
         Obstacle::RateLimit { header, tenant, until_ms, messages } => format!(
             "the rate limit{} is reached until {}; waiting: {messages}",
             of_tenant(header, tenant),

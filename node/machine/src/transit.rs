@@ -106,7 +106,8 @@ pub(crate) fn push<S: Store>(
     mut stored: StoredParcel,
 ) -> Result<u64, StoreError> {
     let place = key::transit(namespace, &to);
-    let mut outbox = row::get(&tx.rows, &place)?.unwrap_or(Transit { progress_ms: progress_ms(tx), ..to });
+    let new = Transit { progress_ms: progress_ms(tx), ..to };
+    let mut outbox = row::get(&tx.rows, &place)?.unwrap_or(new);
     let (count, messages) = (stored.parcel.lengths.len() as u64, std::mem::take(&mut stored.parcel.messages));
     outbox.messages += count;
     outbox.bytes += messages.len() as u64;

@@ -67,8 +67,8 @@ pub enum Kind {
     Refill,
     /// Compaction of a log queue takes a step, or a producer of `Append` may have expired.
     Log,
-    /// A fan-in, or a wait whose message cannot time out by itself, has reached its timeout. The steps after it
-    /// are of its publish.
+    /// A fan-in, or a wait whose message cannot time out by itself, has reached its timeout. The steps after
+    /// it are of its publish.
     Join,
     /// Parked messages were redriven or discarded, those of so many that the selector names. Of a command, or
     /// of the job before it.

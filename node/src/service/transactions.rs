@@ -255,23 +255,29 @@ impl Service {
         self.commit_with(context, transaction, Arrival::Required).await
     }
 
+    /// Checks a transaction's size and rate, and readies its messages and joins.
+    async fn prepare(&self, context: &Context, transaction: &mut Transaction) -> Result<(), CommandError> {
+        transaction.counts().check()?;
+        let continuations = transaction.joins.iter().filter(|join| !join.queue.is_empty()).count();
+        self.let_publish(context, (transaction.counts().messages + continuations) as u64).await?;
+        for (_, messages) in &mut transaction.publish {
+            context.principal().remove_false_user_ids(context.namespace(), messages);
+        }
+        if !transaction.joins.is_empty() {
+            Box::pin(self.prepare_joins(context, transaction)).await?;
+        }
+        Ok(())
+    }
+
     async fn commit_with(
         &self,
         context: &Context,
         mut transaction: Transaction,
         arrival: Arrival,
     ) -> Result<Transacted, CommandError> {
-        transaction.counts().check()?;
-        let continuations = transaction.joins.iter().filter(|join| !join.queue.is_empty()).count();
-        self.let_publish(context, (transaction.counts().messages + continuations) as u64).await?;
-        let mut is_routed = false;
-        for (queue, messages) in &mut transaction.publish {
-            is_routed |= queue == quorate_terms::routing::EXCHANGES;
-            context.principal().remove_false_user_ids(context.namespace(), messages);
-        }
-        if !transaction.joins.is_empty() {
-            Box::pin(self.prepare_joins(context, &mut transaction)).await?;
-        }
+        self.prepare(context, &mut transaction).await?;
+        let is_routed =
+            transaction.publish.iter().any(|(queue, _)| queue == quorate_terms::routing::EXCHANGES);
         let (routes, exchange_routes) = match context.namespace().contains('@') {
             true => Box::pin(self.probe(context, &mut transaction)).await?,
             false => Default::default(),

@@ -47,7 +47,7 @@ pub async fn finish(client: &Client, partition: u32) -> Vec<StepOutcome> {
     steps.commit_with_outcomes().await.expect("a commit").1
 }
 
-/// Consumes this many messages of `then`, none of which may have timed out, and returns them in order of value.
+/// Consumes this many messages of `then`, none of which may have timed out, and returns them sorted.
 pub async fn continued(client: &Client, count: usize) -> Vec<u32> {
     let mut consumer = client.queue::<u32>("then").consumer().attach().await.expect("a consumer");
     let mut values = Vec::new();

@@ -36,7 +36,7 @@ const OBSTACLES_MAX: usize = 1000;
 /// - `rate_limit`: `count` messages wait until `until`. With a limit per `header`, `key` is the tenant.
 /// - `concurrency_limit`: `limit` messages are leased, and `count` wait. The tenant is given likewise.
 /// - `fan_in`: the fan-in `name` has `count` `of` its children, and lacks `missing`. It times out at `until`.
-/// - `step_rejected`: `count` relayed steps did not fit their records. The last has the key `name`, and `reason`.
+/// - `step_rejected`: `count` relayed steps did not fit their records; the last at `name`, for `reason`.
 /// - `unavailable`: `partition` did not answer.
 /// - `in_transit`: `count` messages wait in `partition` to be relayed to their own.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]

@@ -85,15 +85,11 @@ fn what(op: &Op) -> Option<(Act, String, String)> {
         | Op::Detach(_)
         | Op::Settle(_)
         | Op::Tick(_)
-        | Op::PutLayout(_)
-        | Op::ClosePlacement(_)
-        | Op::SyncCatalogue(_)
-        | Op::Relay(_)
-        | Op::TrimRelayed(_)
-        | Op::AvoidPartitions(_)
         | Op::GiveNodeIds(_)
         | Op::RaiseVersion(_)
         | Op::BeginEpoch(_) => return None,
+        Op::PutLayout(_) | Op::ClosePlacement(_) | Op::SyncCatalogue(_) => return None,
+        Op::Relay(_) | Op::TrimRelayed(_) | Op::AvoidPartitions(_) => return None,
         Op::CreateLog(_) | Op::UpdateLog(_) | Op::Append(_) | Op::Mark(_) | Op::TrimLog(_) => return None,
     })
 }

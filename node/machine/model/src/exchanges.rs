@@ -301,6 +301,20 @@ impl Naive {
         self.publish_to(to, &messages, 0)
     }
 
+    /// The indexes, from `first` on, of the messages that a stopped binding would miss, if that is tolerated.
+    fn missed(&self, command: &Transact, first: u32, messages: &[Message]) -> Result<Vec<u32>, Refusal> {
+        let mut missed = Vec::new();
+        for (index, message) in (first..).zip(messages).filter(|_| self.has_joins) {
+            let reached = self.reached(&command.namespace, message, true);
+            match self.reached(&command.namespace, message, false).difference(&reached).next() {
+                Some(_) if command.tolerance() == Tolerance::Rejected => missed.push(index),
+                Some(queue) => return Err(Refusal::Stopped(queue.clone())),
+                None => {}
+            }
+        }
+        Ok(missed)
+    }
+
     pub(crate) fn publish_to_exchanges(
         &mut self,
         command: &Transact,
@@ -317,16 +331,8 @@ impl Naive {
             }
         }
         let first = command.publish.iter().take(nth as usize).map(|one| one.lengths.len() as u32).sum();
-        let mut is_missed = BTreeSet::new();
-        for (index, message) in (first..).zip(&messages).filter(|_| self.has_joins) {
-            let reached = self.reached(namespace, message, true);
-            match self.reached(namespace, message, false).into_iter().find(|it| !reached.contains(it)) {
-                Some(_) if command.tolerance() == Tolerance::Rejected => drop(is_missed.insert(index)),
-                Some(queue) => return Err(Refusal::Stopped(queue)),
-                None => {}
-            }
-        }
-        done.rejected.extend(&is_missed);
+        let missed = self.missed(command, first, &messages)?;
+        done.rejected.extend(&missed);
         let mut queues: BTreeMap<String, (Vec<u32>, Vec<Message>)> = BTreeMap::new();
         let mut shared = BTreeSet::new();
         for (index, message) in (first..).zip(messages) {
@@ -334,7 +340,7 @@ impl Naive {
             shared.extend(self.is_shared(&message, reached.len()).then_some(index));
             let message = self.delayed(namespace, message);
             match (reached.is_empty(), command.tolerance()) {
-                (true, _) if is_missed.contains(&index) => {}
+                (true, _) if missed.contains(&index) => {}
                 (true, Tolerance::None) => {
                     return Err(Refusal::Unroutable(message.routing_keys()[0].to_string()));
                 }

@@ -29,7 +29,8 @@ impl Service {
     pub(super) async fn watch_partitions(&self, served: &Served) {
         let mut catalogues = self.0.directory.subscribe();
         loop {
-            let remote = remote_partitions(&catalogues.borrow_and_update(), served.shard.id());
+            let catalogue = catalogues.borrow_and_update().clone();
+            let remote = remote_partitions(&catalogue, served.shard.id());
             tokio::select! {
                 biased;
                 Ok(()) = catalogues.changed() => {}

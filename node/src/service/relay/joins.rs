@@ -137,7 +137,7 @@ pub(super) async fn answer(shard: &Shard, command: &Relay) -> Result<RelayRespon
     let (found, _) = shard
         .read(|state| {
             let home = read::join_home(state, &command.namespace, &join.key)?;
-            let checked = match home.or(has_first.then_some(0)) {
+            let checked = match home.or_else(|| has_first.then_some(0)) {
                 Some(home) => read::check_join(state, &bind(&command.namespace, home), &join),
                 None => Ok(()),
             };

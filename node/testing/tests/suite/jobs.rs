@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used)] // a test fails by panicking
 
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_client::{
     Client, DeliveryOrder, Error, Handled, Job, Json, Message, QueueSettings, SubscriptionOptions,
@@ -11,7 +11,7 @@ use quorate_client::{
 };
 use quorate_testing::TestCluster;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -112,7 +112,7 @@ async fn with_conflicts(client: &Client, worker: Worker<u32, Json>, conflicts: u
         let run = runs.fetch_add(1, Ordering::Relaxed);
         std::future::ready(match run < conflicts {
             true => Handled::conflict(run),
-            false => sender.try_send(job).unwrap().into(),
+            false => sender.try_send(job).into(),
         })
     });
     publish(client, Message::new(1)).await;

@@ -45,6 +45,7 @@ use crate::history::is_followed;
 /// All of them, over a whole run.
 pub(super) fn check(past: &Past<'_>, report: &mut Report) {
     let queues = past.queues();
+    let routed = routed::queues(past);
     routed::check(past, report);
     for queue in &queues {
         phantom::check(queue, report);
@@ -58,7 +59,7 @@ pub(super) fn check(past: &Past<'_>, report: &mut Report) {
             loss::check(queue, report);
             fifo::check(queue, report);
             order::check(queue, report);
-            if is_followed(queue.name) {
+            if is_followed(queue.name) && !routed.contains(queue.name) {
                 queue_stats::check(queue, report);
             }
         }

@@ -50,7 +50,7 @@ pub(super) fn apply<S: Store>(
     let mut here = Home::new(namespace, &command.namespace, false);
     let found = joins::read(&tx.rows, namespace, KvKey::of(&join.key)?)?;
     let is_fan_in = matches!(join.kind(), JoinKind::Child | JoinKind::Timeout);
-    let stays = planted(if is_fan_in { Bug::FanInStaysLocal } else { Bug::EventStaysLocal });
+    let stays = if is_fan_in { planted(Bug::FanInStaysLocal) } else { planted(Bug::EventStaysLocal) };
     let (outcome, version) = match found {
         Found::Nothing if join.home != here.partition && !stays => {
             (JoinOutcome::Relayed, relay(tx, &here, join)?)

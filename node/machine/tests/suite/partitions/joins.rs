@@ -135,7 +135,7 @@ impl Cluster {
                 found.push(format!(
                     "{at} {} {}",
                     text(&message.body),
-                    header.map_or("-".into(), |it| text(it))
+                    header.map_or_else(|| "-".into(), |it| text(it))
                 ));
             }
         }

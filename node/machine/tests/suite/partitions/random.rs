@@ -1,5 +1,5 @@
-//! Gives a random history to the shards, each of which is compared with the reference model after every entry.
-//! Relays are partial, repeated, late, and out of order between outboxes.
+//! Gives a random history to the shards, each of which is compared with the reference model after every
+//! entry. Relays are partial, repeated, late, and out of order between outboxes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
