@@ -429,7 +429,8 @@ impl Transaction {
     /// applied either completely or not at all. [`Error::StaleLease`] if it is a job's transaction, and the
     /// job has lost its lease.
     pub async fn commit(mut self) -> Result<Committed, Error> {
-        Ok(results(self.run_for_jobs().await?).0)
+        // Boxed to keep the futures of callers small.
+        Ok(results(Box::pin(self.run_for_jobs()).await?).0)
     }
 
     /// Commits, although some messages of [`Transaction::publish_via`] cannot be stored. It also succeeds
@@ -442,7 +443,7 @@ impl Transaction {
             Tolerance::Unroutable => v1::Tolerance::Unroutable,
             Tolerance::Rejected => v1::Tolerance::Rejected,
         });
-        self.run_for_jobs().await.map(results)
+        Box::pin(self.run_for_jobs()).await.map(results)
     }
 }
 

@@ -245,7 +245,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         let first = &batch[0];
         let (queue, subscription, messages) = (first.queue(), first.subscription(), batch.len());
         let span = tracing::info_span!("handle_batch", queue, subscription, messages);
-        let work = span.in_scope(|| catch_unwind(AssertUnwindSafe(|| handler(jobs.clone()))));
+        let work = span.in_scope(|| catch_unwind(AssertUnwindSafe(|| Box::pin(handler(jobs.clone())))));
         let work = async move {
             match work {
                 Ok(work) => {
