@@ -17,8 +17,11 @@ fn each() -> impl Iterator<Item = (String, &'static String, &'static Value)> {
     static PARSED: LazyLock<Value> = LazyLock::new(|| serde_json::from_str(DOCUMENT).expect("it is JSON"));
     let members = |object: &'static Value| object.as_object().into_iter().flatten();
     members(&PARSED["paths"]).flat_map(move |(path, item)| {
-        // A key or an id may contain slashes, for which OpenAPI has no syntax.
-        let path = path.replace("/kv/{key}", "/kv/{*key}").replace("/ids/{id}", "/ids/{*id}");
+        // A key, an id or an event's name may contain slashes, for which OpenAPI has no syntax.
+        let path = path
+            .replace("/kv/{key}", "/kv/{*key}")
+            .replace("/ids/{id}", "/ids/{*id}")
+            .replace("/events/{name}", "/events/{*name}");
         members(item).map(move |(method, operation)| (path.clone(), method, operation))
     })
 }

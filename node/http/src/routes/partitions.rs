@@ -17,6 +17,8 @@ pub const ROUTES: &[Route] = routes![repartition_queue, add_partitions];
 
 /// New shards take a few seconds each to form.
 const ADDING_TIME_MAX: Duration = Duration::from_secs(50);
+/// A data shard learns of its namespace's new partitions a moment after they are added.
+const SPREADING_TIME_MAX: Duration = Duration::from_secs(10);
 const ADDING_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Deserialize)]
@@ -67,18 +69,40 @@ async fn repartition_queue(
     JsonBody(Repartition { partitions, shards, remap_keys }): JsonBody<Repartition>,
 ) -> Result<Json<PartitionCount>> {
     let raise = || caller.service().repartition(&caller.context, name.clone(), partitions, remap_keys);
-    if let Err(error) = raise().await {
-        extend_namespace(&caller, error.into(), partitions, shards).await?;
-        raise().await?;
-    }
+    with_partitions(&caller, partitions, shards, raise).await?;
     Ok(Json(PartitionCount { partitions }))
 }
 
-/// Adds partitions to the caller's namespace if that is the cure for `refusal`, and else returns it.
-pub async fn extend_namespace(caller: &Caller, refusal: Problem, partitions: u32, shards: u32) -> Result<()> {
-    if refusal.reason() != Reason::TooFewPartitions {
-        return Err(refusal);
+/// Makes a change, and extends the caller's namespace if the change needs that.
+pub async fn with_partitions<T, E, F>(
+    caller: &Caller,
+    partitions: u32,
+    shards: u32,
+    change: impl Fn() -> F,
+) -> Result<T>
+where
+    F: Future<Output = std::result::Result<T, E>>,
+    E: Into<Problem>,
+{
+    let mut deadline = None;
+    loop {
+        let refusal = match change().await.map_err(Into::into) {
+            Err(refusal) if refusal.reason() == Reason::TooFewPartitions => refusal,
+            done => return done,
+        };
+        match deadline {
+            None => {
+                extend_namespace(caller, refusal, partitions, shards).await?;
+                deadline = Some(Instant::now() + SPREADING_TIME_MAX);
+            }
+            Some(deadline) if Instant::now() < deadline => tokio::time::sleep(ADDING_PAUSE).await,
+            Some(_) => return Err(refusal),
+        }
     }
+}
+
+/// Returns `refusal` if the caller may not add partitions.
+async fn extend_namespace(caller: &Caller, refusal: Problem, partitions: u32, shards: u32) -> Result<()> {
     let path = format!("/v1/namespaces/{}/partitions", escape(caller.context.namespace()));
     let ask = caller.ask(Method::PUT, path).json(&NewPartitions { partitions, shards })?;
     match ask.waiting(ADDING_TIME_MAX).send_global().await {

@@ -8,7 +8,7 @@ use quorate_machine::command::{CreateQueue, UpdateQueue};
 use quorate_node::service::reason::Reason;
 use serde::{Deserialize, Serialize};
 
-use super::partitions::extend_namespace;
+use super::partitions::with_partitions;
 use super::subscriptions::{self, Subscription};
 #[cfg(test)]
 use crate::extract::conditions::IfMatch;
@@ -147,13 +147,7 @@ async fn put_queue(
             let partitions = partitions.unwrap_or(0);
             let create =
                 || caller.service().create_partitioned_queue(&caller.context, create.clone(), partitions);
-            match create().await {
-                Ok((_, is_new)) => is_new,
-                Err(error) => {
-                    extend_namespace(&caller, error.into(), partitions, shards).await?;
-                    create().await?.1
-                }
-            }
+            with_partitions(&caller, partitions, shards, create).await?.1
         }
     };
     Ok((
