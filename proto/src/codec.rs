@@ -14,7 +14,7 @@ use tonic_prost::{ProstCodec, ProstDecoder};
 
 /// Most parts of a request: its fields, and those of its fields. A transaction at all of its limits has less
 /// than half of that.
-pub const REQUEST_PARTS_MAX: usize = 16 * 1024;
+pub const REQUEST_PARTS_MAX: usize = 20 * 1024;
 
 /// Most parts that a message may have, by its type: [`REQUEST_PARTS_MAX`] if clients send it.
 pub trait Parts {
