@@ -191,12 +191,12 @@ fn node_exits_on_an_unsupported_format_version() {
 
     let mut cluster = Cluster::start(3, &[]);
     let (mut stand_in, follower) = StandIn::of(&mut cluster);
-    let _ = stand_in.send(1, batch(1, vec![Op::RaiseVersion(RaiseVersion { to: 7 })]));
+    let _ = stand_in.send(1, batch(1, vec![Op::RaiseVersion(RaiseVersion { to: OWN + 1 })]));
     let ended = cluster.node(follower).wait_end(s(30));
-    ended.fails(
-        UNREADABLE,
-        &["it raises the cluster to format version 7, but this build supports versions 1 to"],
-    );
+    let next = OWN + 1;
+    let why =
+        format!("it raises the cluster to format version {next}, but this build supports versions 1 to");
+    ended.fails(UNREADABLE, &[&why]);
 }
 
 /// `quorate cluster version`, and who is not taken in.
