@@ -1,8 +1,8 @@
 """Work that spreads over many keys, or has none, and queues that are deleted and created again."""
 
 import pytest
-from harness.common import b64, pick
-from harness.driver import Driver, ack, fails, publish
+from harness.common import b64, pick, until
+from harness.driver import ClientError, Driver, ack, fails, publish
 from harness.entries import Apart, Needs, everywhere
 from harness.layout import KEYS, Layout
 from harness.queue import Queue
@@ -50,6 +50,20 @@ def check_spread(client: Driver, queue: Queue, count: int) -> None:
     queue.has(published=count, length=0)
 
 
+def await_detection(client: Driver, probes: Queue) -> None:
+    """Until partition 0 notices that a shard is down, messages for it wait in transit."""
+
+    def all_arrive() -> bool:
+        try:
+            for _ in range(probes.partitions):
+                client.commit(publish(probes, "probe"))
+        except ClientError:
+            return False
+        return True
+
+    until("the detection of the outage", all_arrive)
+
+
 @pytest.mark.parametrize("named", [False, pytest.param(True, marks=pytest.mark.full)])
 @pytest.mark.outage
 @everywhere(quota=Needs("publish"))
@@ -64,8 +78,10 @@ def test_published_messages_without_keys_are_spread(layout: Layout, client: Driv
 
 @pytest.mark.outage
 @everywhere(quota=Needs("commit"))
-def test_committed_messages_without_keys_are_spread(layout: Layout, client: Driver) -> None:
+def test_committed_messages_without_keys_are_spread(layout: Layout, client: Driver, start, language) -> None:
     queue = layout.spread()
+    if KEYS[-1] not in layout.keys:
+        await_detection(start(language, timeout_ms=1500), layout.spread())
     for number in range(12):
         client.commit(publish(queue, number))
     check_spread(client, queue, 12)
