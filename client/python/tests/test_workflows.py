@@ -89,7 +89,9 @@ async def test_schedules_with_asyncio(settings, queue):
 
 
 def test_a_commit_reports_what_its_steps_did(client, queue):
-    steps = client.transaction().wait_for_event("paid", 3600, queue, 1).wait_for_event("never", 0.01, queue, 2)
+    steps = (
+        client.transaction().wait_for_event("paid", 3600, queue, 1).wait_for_event("never", 0.01, queue, 2)
+    )
     assert steps.commit().outcomes == ("kept", "kept")
     with queue.consumer() as consumer:
         assert consumer.receive(PATIENCE).timed_out

@@ -31,7 +31,7 @@ pub(super) fn check(
         let (shard, index) = (head.shard, head.last.index);
         let log = logs.get(&shard);
         let entry = log.and_then(|log| log.get(index));
-        if !entry.is_some_and(|entry| entry.digest.is_none_or(|(known, _)| known == head.digest)) {
+        if entry.is_none_or(|entry| entry.digest.is_some_and(|(known, _)| known != head.digest)) {
             let what = format!("a backup has not the rows of entry {index} of shard {shard}");
             report.safety("P14", CHECK, backup.ended, what);
         }

@@ -90,7 +90,8 @@ impl Layout {
         // Every third seed is an upgrade, and with one shard it starts from any version.
         let draws = !profile.plain && (layout.is_sharded() || !seed.is_multiple_of(3));
         let rng = &mut Rng::new(seed, "layout/quotas");
-        let is_tight = profile.quotas.unwrap_or(rng.percent(30) && draws);
+        let drawn = rng.percent(30) && draws;
+        let is_tight = profile.quotas.unwrap_or(drawn);
         layout.tight = is_tight.then(|| tight(rng));
         let rng = &mut Rng::new(seed, "layout/ending");
         let ending = layout.any_ending(rng);

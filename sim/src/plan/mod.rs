@@ -82,7 +82,7 @@ impl Plan {
         if profile.plain {
             plan = Plan::of_kinds(
                 seed,
-                profile.nodes.map_or(layout.nodes_min().max(3), usize::from),
+                profile.nodes.map_or_else(|| layout.nodes_min().max(3), usize::from),
                 &profile.faults,
                 plan.duration,
             );

@@ -63,7 +63,8 @@ pub(super) fn compare(log: &CommittedLog, replay: &Replay, mut asked: Vec<Asked<
         while next <= asked.index {
             let bytes = log.get(next).and_then(|entry| entry.bytes.clone());
             if let Some(Ok(batch)) = bytes.map(|bytes| versions::read(NEXT, &bytes)) {
-                naive.follow_with(&batch, replay.hints.get(&next).unwrap_or(&Hints::default()));
+                let no_hints = Hints::default();
+                naive.follow_with(&batch, replay.hints.get(&next).unwrap_or(&no_hints));
             }
             next += 1;
         }

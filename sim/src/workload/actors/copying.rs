@@ -21,7 +21,7 @@ pub(super) async fn run(cx: Cx, plan: CopyingPlan, mut rng: Rng) {
             1..=4 => publish(&cx, &mut rng).await,
             // What is copied stays copied.
             5 => drop(simple::purge(&cx, TO).await),
-            _ => copy(&cx, &mut rng).await,
+            _ => Box::pin(copy(&cx, &mut rng)).await,
         }
         cx.think(&mut rng, plan.every_ms).await;
     }
@@ -58,5 +58,5 @@ async fn copy(cx: &Cx, rng: &mut Rng) {
             false => tokio::time::timeout(2 * patience, copying.run()).await.unwrap_or(Ok(())),
         }
     };
-    drop(cx.manage(FROM, "copy", work).await);
+    drop(Box::pin(cx.manage(FROM, "copy", work)).await);
 }
