@@ -232,7 +232,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         }
         let context = context.map(|context| context.child(self.core.calls.router.random()));
         let (job, ending) = Job::new(delivery.clone(), self.core.clone());
-        // Each wrapper below doubles the size of an unboxed future, which overflows the stack in debug builds.
+        // Each wrapper below would double an unboxed future, and overflow the stack in debug builds.
         let work = span.in_scope(|| catch_unwind(AssertUnwindSafe(|| Box::pin(handler(job.clone())))));
         let work = in_context(context, async move {
             match work {
