@@ -104,7 +104,7 @@ test('partitions, a rejected step and Russian', async ({ page, api, cluster, ope
     await field(dialog(page), label).fill(value);
   await field(dialog(page), 'Name').press('Enter');
   await expect(bar(page)).toBeVisible();
-  await api.call('PATCH', 'queues/orders', { retain: { count: 100 } });
+  await api.call('PUT', 'queues/orders', { retain: { count: 100 } }, { 'If-Match': '*' });
   const next = { queue: 'orders', body: 'order-7', key: 'ann' };
   await cluster.commit(`${api.namespace}@0`, child('order-7', 0, 3, next), wait('approved', DAY, next));
   await cluster.commit(`${api.namespace}@1`, child('order-7', 1, 4, next));
