@@ -3,6 +3,8 @@
 
 use std::process::ExitCode;
 
+use clap::ValueEnum as _;
+use clap::builder::{PossibleValue, PossibleValuesParser};
 use quorate_simpoint::Bug;
 
 use super::fail;
@@ -13,7 +15,8 @@ use crate::{interpose, trace};
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// What is practised
-    drill: Drill,
+    #[arg(value_parser = names())]
+    drill: String,
     /// The seed
     #[arg(long)]
     seed: u64,
@@ -28,15 +31,25 @@ pub(super) struct Args {
     trace: bool,
 }
 
+/// The drills, and two deprecated names that stand for a run on a layout.
+fn names() -> PossibleValuesParser {
+    let drills = Drill::value_variants().iter().filter_map(Drill::to_possible_value);
+    let aliases = ["shards", "partitions"].map(|name| PossibleValue::new(name).hide(true));
+    PossibleValuesParser::new(drills.chain(aliases))
+}
+
 pub(super) fn run(args: &Args) -> ExitCode {
+    let Ok(drill) = Drill::from_str(&args.drill, false) else {
+        let layout = if args.drill == "shards" { "data-shards" } else { "partitions" };
+        return super::run::on_layout(layout, args.seed, args.plant, args.trace);
+    };
     let scratch = match crate::scratch() {
         Ok(scratch) => scratch,
         Err(e) => return fail(format!("no room for the disks: {e}")),
     };
     let guard = trace::start(args.trace);
-    let ended = interpose::on_a_fresh_thread(|| {
-        drills::run(args.drill, args.seed, args.days, args.plant, scratch.path())
-    });
+    let ended =
+        interpose::on_a_fresh_thread(|| drills::run(drill, args.seed, args.days, args.plant, scratch.path()));
     drop(guard);
     let (Ok(said) | Err(said)) = &ended;
     println!("{said}");

@@ -49,6 +49,28 @@ pub(super) struct Args {
     dir: Option<PathBuf>,
 }
 
+/// Runs a seed on a layout, for the deprecated drills `shards` and `partitions`.
+pub(super) fn on_layout(layout: &str, seed: u64, plant: Option<Bug>, trace: bool) -> ExitCode {
+    eprintln!("quorate-sim: this drill is deprecated; use `run --profile layout={layout}`");
+    let profile = match format!("layout={layout}").parse() {
+        Ok(profile) => profile,
+        Err(e) => return fail(e),
+    };
+    run(Args {
+        seed,
+        seconds: 20,
+        profile,
+        without: Vec::new(),
+        plant,
+        calm: false,
+        trace,
+        history: false,
+        plan: false,
+        json: false,
+        dir: None,
+    })
+}
+
 pub(super) fn run(args: Args) -> ExitCode {
     // Held until the end: it removes the directory.
     let (dir, _scratch) = match args.dir.clone() {
