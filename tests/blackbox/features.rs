@@ -20,22 +20,16 @@ fn feature_examples_print_their_documented_output() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
 }
 
-/// What a row of the table names is there: a command of a block, or a test.
 #[test]
-fn feature_table_references_existing_commands_and_tests() {
-    let page = fs::read_to_string(root().join(PAGE)).expect(PAGE);
-    let commands: Vec<String> = blocks(&page)
-        .iter()
-        .flat_map(|block| block.commands.lines().map(str::to_owned).collect::<Vec<_>>())
-        .collect();
-    let (_, table) = page.split_once("| | shown by |\n|---|---|\n").expect("the table");
+fn feature_table_references_existing_tests() {
+    let page = fs::read_to_string(root().join("docs/internals/invariants.md")).expect("the page");
+    let (_, table) = page.split_once("| Feature | Test |\n|---|---|\n").expect("the table");
     let rows: Vec<&str> = table.lines().take_while(|line| line.starts_with('|')).collect();
     assert!(rows.len() >= 50, "{} rows", rows.len());
     let is_run = |row: &str| {
         let quoted: Vec<String> =
             row.split('`').skip(1).step_by(2).map(|one| one.replace("\\|", "|")).collect();
         match &quoted[..] {
-            [command] => commands.iter().any(|one| one == command),
             [file, name] => {
                 let source = fs::read_to_string(root().join(file)).unwrap_or_default();
                 let test = source.split_once(&format!("fn {name}("));
