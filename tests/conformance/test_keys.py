@@ -71,9 +71,12 @@ def test_published_messages_without_keys_are_spread(layout: Layout, client: Driv
     queue = layout.spread()
     if named:
         client.producer(queue)
-    for number in range(12):
-        client.publish(queue, number)
-    check_spread(client, queue, 12)
+    # A driver may open a producer for each publish, and that starts at a random partition.
+    count = 0
+    while count < 12 or (count < 100 and not all(queue.by_partition())):
+        client.publish(queue, count)
+        count += 1
+    check_spread(client, queue, count)
 
 
 @pytest.mark.outage

@@ -25,9 +25,10 @@ fn commands_name_the_shard_that_is_down() {
     [4, 5].into_iter().for_each(|index| cluster.kill(index));
     let api = Curl::new(&cluster.nodes()[0].http_addr);
     until("no quorum", s(60), || (api.get("/v1/shards")["shards"][1]["tolerance"] == -1).then_some(()));
-    let client = runtime().block_on(async { cluster.client(s(30)) });
+    let runtime = runtime();
+    let client = runtime.block_on(async { cluster.client(s(30)) });
     let is_leaderless =
-        || runtime().block_on(client.namespaces().leaderless_shards("default")).is_ok_and(|it| it == [1]);
+        || runtime.block_on(client.namespaces().leaderless_shards("default")).is_ok_and(|it| it == [1]);
     until("no leader with a majority", s(60), || is_leaderless().then_some(()));
     let key = (0..).map(|n| format!("k{n}")).find(|key| partition_of(key.as_bytes(), 2) == 1).expect("a key");
     let publish = format!("publish q x --key {key}");
