@@ -111,6 +111,10 @@ pub(super) struct State {
     pub(super) error: Option<Error>,
     pub(super) ended: bool,
     pub(super) connected: bool,
+    /// Held leases whose transactions wait for this partition.
+    pub(super) stalled: usize,
+    /// The most leases that the application may hold while any is stalled.
+    pub(super) held_max: usize,
 }
 
 impl State {
@@ -120,6 +124,9 @@ impl State {
             return None;
         }
         let now = Instant::now();
+        if self.is_saturated(now) {
+            return None;
+        }
         self.look_at_held(now);
         self.returned.retain(|_, returned| returned.refused_until.is_none_or(|until| now < until));
         loop {
@@ -192,13 +199,22 @@ impl State {
     }
 
     /// The leases that count against the credit.
-    pub(super) fn load(&self, now: Instant) -> Load {
+    fn in_use(&self, now: Instant) -> usize {
         let counts = |lease: &&Lease| {
             !lease.is_committed && !matches!(lease.hold, Hold::Lost) && !lease.due.is_over(now)
         };
-        let held = self.held.values().filter(counts).count();
+        self.held.values().filter(counts).count()
+    }
+
+    fn is_saturated(&self, now: Instant) -> bool {
+        self.stalled > 0 && self.in_use(now).max(self.stalled) >= self.held_max
+    }
+
+    /// What is stalled leaves the credit to the other partitions.
+    pub(super) fn load(&self, now: Instant) -> Load {
+        let held = self.in_use(now).saturating_sub(self.stalled);
         // What is acknowledged already cannot be released.
-        let buffered = if self.auto_ack { 0 } else { self.ready.len() };
+        let buffered = if self.auto_ack || self.is_saturated(now) { 0 } else { self.ready.len() };
         Load { held, buffered, is_connected: self.connected }
     }
 

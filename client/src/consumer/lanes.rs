@@ -17,7 +17,24 @@ impl Lane {
     }
 }
 
+/// Leases whose transaction waits for their partition, until this is dropped.
+pub(crate) struct Stalled(Arc<Shared>, usize);
+
+impl Drop for Stalled {
+    fn drop(&mut self) {
+        self.0.end_stall(self.1);
+    }
+}
+
 impl<T> Delivery<T> {
+    /// Counts this many leases of its partition as stalled. That partition then delivers nothing while the
+    /// application holds `held_max` of its leases.
+    pub(crate) fn stall(&self, leases: usize, held_max: usize) -> Stalled {
+        let shared = self.lease.shared();
+        shared.begin_stall(leases, held_max);
+        Stalled(shared.clone(), leases)
+    }
+
     /// Occupies its lane, until [`Lane::vacate`]; `None` if nothing has to wait for it.
     pub(crate) fn occupy(&self) -> Option<Lane> {
         let shared = self.lease.shared();

@@ -45,7 +45,7 @@ use shared::Shared;
 
 pub use delivery::Delivery;
 pub(crate) use held::PendingAck;
-pub(crate) use lanes::Lane;
+pub(crate) use lanes::{Lane, Stalled};
 pub use limit::BufferLimit;
 pub use outcome::{FailedSettle, Outcome};
 pub use receive_error::ReceiveError;

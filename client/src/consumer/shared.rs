@@ -392,6 +392,19 @@ impl Shared {
         }
     }
 
+    pub(super) fn begin_stall(&self, leases: usize, held_max: usize) {
+        let mut state = self.state.lock();
+        state.stalled += leases;
+        state.held_max = held_max;
+        drop(state);
+        self.wake();
+    }
+
+    pub(super) fn end_stall(&self, leases: usize) {
+        self.state.lock().stalled -= leases;
+        self.wake();
+    }
+
     pub(super) fn is_committed(&self, token: u64) -> bool {
         self.state.lock().held.get(&token).is_some_and(|lease| lease.is_committed)
     }

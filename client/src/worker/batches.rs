@@ -15,8 +15,9 @@ use super::handle::{Again, acknowledging, panicked};
 use super::handled::{Handled, is_nobodys_fault};
 use super::job::{Ending, Job};
 use super::rate_limit::RateLimiter;
-use super::reruns::Races;
+use super::reruns::{Races, Reruns};
 use super::run::{Run, await_cancelled};
+use super::stalls::Stalls;
 use super::timeout;
 use super::{Worker, attach};
 use crate::codec::Codec;
@@ -197,35 +198,39 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 keeping(&batch, await_cancelled(endings, self.grace())).await;
             }
             if keeping(&batch, self.reruns.needs_lease(&self.core.calls, &batch[0])).await {
-                // The last first, or releasing one would revoke those behind it.
-                let held = batch.iter().rev().filter(|delivery| !delivery.is_lost());
-                return held.for_each(|delivery| self.reruns.release(delivery, Races::default()));
+                return release(&self.reruns, &batch);
             }
         }
         for (index, delivery) in batch.iter().enumerate() {
-            keeping(&batch[index + 1..], Box::pin(self.alone(delivery, handler))).await;
+            let rest = &batch[index + 1..];
+            if keeping(rest, Box::pin(self.alone(delivery, handler))).await.is_none() {
+                return release(&self.reruns, rest);
+            }
         }
     }
 
-    async fn alone<H, F>(&self, delivery: &Arc<Delivery<T>>, handler: &H)
+    /// Returns `None` if its commit has stalled.
+    async fn alone<H, F>(&self, delivery: &Arc<Delivery<T>>, handler: &H) -> Option<()>
     where
         H: Fn(Vec<Job<T>>) -> F,
         F: Future<Output: Into<Handled>> + Send + 'static,
     {
         if delivery.is_lost() {
-            return;
+            return Some(());
         }
         keeping(std::slice::from_ref(delivery), self.reruns.pace.acquire()).await;
         let mut message = Some(Again { delivery: delivery.clone(), races: self.reruns.resume(delivery) });
         while let Some(again) = message {
-            let (work, ending) = self.work(again, &|job| handler(vec![job]));
-            message = work.await;
+            let stalls = Stalls::new(1);
+            let (work, ending) = self.work(again, &|job| handler(vec![job]), &stalls);
+            message = self.background.unless_stalled(&stalls, Box::pin(work)).await?;
             if delivery.has_lane() {
                 await_cancelled(vec![ending], self.grace()).await;
             }
         }
         // What went back with it in its order is known to be lost then, and is not begun.
         self.report_all(self.consumer.settled().await.unwrap_or_default());
+        Some(())
     }
 
     /// Returns why a batch has to be handled again, if it does.
@@ -267,7 +272,11 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 batch.iter().for_each(|delivery| delivery.settle_shared(outcome.clone()));
                 None
             }
-            Ok(Handled::Commit(transaction)) => commit(*transaction, batch).await,
+            Ok(Handled::Commit(transaction)) => {
+                let stalls = Stalls::new(1);
+                let work = commit_watched(*transaction, batch.to_vec(), stalls.clone(), self.reruns.clone());
+                self.background.unless_stalled(&stalls, Box::pin(work)).await?
+            }
             Ok(Handled::Fail(why) | Handled::Again(why)) => Some(why),
             Err(panic) => Some(panicked(&*panic)),
         }
@@ -285,6 +294,29 @@ async fn keeping<T, R>(waiting: &[Arc<Delivery<T>>], work: impl Future<Output = 
         done = work => done,
         never = renew => never,
     }
+}
+
+/// Releases messages, which are handled one at a time if they return to this worker.
+fn release<T>(reruns: &Reruns, batch: &[Arc<Delivery<T>>]) {
+    // The last first, or releasing one would revoke those behind it.
+    for delivery in batch.iter().rev().filter(|delivery| !delivery.is_lost()) {
+        reruns.release(delivery, Races::default());
+    }
+}
+
+/// [`commit`], which releases the batch if it is refused after the worker has moved on.
+async fn commit_watched<T>(
+    transaction: Transaction,
+    batch: Vec<Arc<Delivery<T>>>,
+    stalls: Stalls,
+    reruns: Arc<Reruns>,
+) -> Option<String> {
+    let (refused, stall) = stalls.watch(&batch, std::pin::pin!(commit(transaction, &batch))).await;
+    if refused.is_some() && stall.is_some() {
+        release(&reruns, &batch);
+        return None;
+    }
+    refused
 }
 
 /// Commits a transaction that acknowledges all of a batch. Returns why it was refused, if it was.

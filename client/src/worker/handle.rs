@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::future::{Future, pending};
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use quorate_proto::v1;
 use super::handled::{CONFLICT, Handled};
 use super::reruns::{Races, Reruns};
 use super::rules::OnConflict;
+use super::stalls::Stalls;
 use crate::consumer::{Delivery, Outcome};
 use crate::core::Core;
 use crate::error::{Error, Reason, Unmet};
@@ -41,6 +43,7 @@ pub(super) struct Handling<T> {
     pub(super) core: Core,
     pub(super) on_conflict: OnConflict,
     pub(super) reruns: Arc<Reruns>,
+    pub(super) stalls: Stalls,
 }
 
 impl<T> Handling<T> {
@@ -58,7 +61,7 @@ impl<T> Handling<T> {
                     tracing::warn!("handler failed; retrying the message: {reason}");
                     delivery.settle_shared(Outcome::retry().because(reason));
                 }
-                Handled::Again(reason) => return self.again(reason).await,
+                Handled::Again(reason) => return self.again(reason, false).await,
             },
             Ok(Err(panic)) => {
                 let reason = panicked(&*panic);
@@ -81,14 +84,15 @@ impl<T> Handling<T> {
         delivery.settle_shared(Outcome::release());
     }
 
-    async fn commit(self, transaction: Transaction) -> Option<Again<T>> {
+    /// Commits until there is no backpressure. Returns the error, unless it succeeded or the lease is lost.
+    async fn commit_patiently(&self, transaction: Transaction) -> Option<Error> {
         let delivery = &self.message.delivery;
         let mut acked = acknowledging(transaction, std::slice::from_ref(delivery));
         let mut pause = PAUSE_FIRST;
-        let error = loop {
+        loop {
             let error = self.try_commit(&mut acked).await.err()?;
             if !error.is_backpressure() {
-                break error;
+                return Some(error);
             }
             if pause == PAUSE_FIRST {
                 tracing::warn!(%error, "waiting for room to commit the transaction");
@@ -98,13 +102,20 @@ impl<T> Handling<T> {
                 self.lost();
                 return None;
             }
-        };
+        }
+    }
+
+    async fn commit(self, transaction: Transaction) -> Option<Again<T>> {
+        let delivery = &self.message.delivery;
+        let batch = std::slice::from_ref(delivery);
+        let (error, stall) = self.stalls.watch(batch, pin!(self.commit_patiently(transaction))).await;
+        let error = error?;
         if lost(&error) {
             tracing::warn!("the lease was lost before the commit; the transaction was not applied");
             return None;
         }
         if let Some(Handled::Again(why)) = Handled::of_transient(&error, &error) {
-            return self.again(why).await;
+            return self.again(why, stall.is_some()).await;
         }
         if error.is_no_leader() || error.is_out_of_time() {
             tracing::warn!(%error, "transaction outcome unknown; releasing the lease");
@@ -126,14 +137,14 @@ impl<T> Handling<T> {
         };
         tokio::select! {
             biased;
-            done = transaction.run() => done.map(drop),
+            done = transaction.respond() => done.map(|done| warn_if_late(&done)),
             never = renew, if takes_rounds => never,
         }
     }
 
     /// Nobody is to blame: the handler runs again after a moment, which is drawn so that those who raced each
     /// other do not meet again.
-    async fn again(self, why: String) -> Option<Again<T>> {
+    async fn again(self, why: String, has_stalled: bool) -> Option<Again<T>> {
         let Again { delivery, races: Races { count: races, last } } = &self.message;
         // A conflict names the version that it found, so the same text means that nothing has changed.
         if self.on_conflict == OnConflict::Retry || why.starts_with(CONFLICT) && why == *last {
@@ -146,6 +157,11 @@ impl<T> Handling<T> {
                 "message postponed for {PUT_OFF:?} after {RACES_MAX} conflicts or transient errors: {why}"
             );
             delivery.settle_shared(Outcome::snooze(PUT_OFF));
+            return None;
+        }
+        // Another message may have its handler by now.
+        if has_stalled {
+            self.reruns.release(delivery, Races { count: races + 1, last: why });
             return None;
         }
         tracing::debug!("rerunning the handler: {why}");
@@ -179,6 +195,13 @@ pub(super) fn acknowledging<T>(mut transaction: Transaction, batch: &[Arc<Delive
     }
     transaction.parts.set_arrival(v1::Arrival::Skip);
     transaction
+}
+
+/// A handler that returns its transaction cannot read the outcomes.
+fn warn_if_late(done: &v1::TransactResponse) {
+    if done.outcomes().any(|outcome| outcome == v1::JoinOutcome::Late) {
+        tracing::warn!("a signal or a child of a fan-in came after its timeout, and nobody gets it");
+    }
 }
 
 /// What is said of a handler that panicked.

@@ -8,6 +8,7 @@ mod rate_limit;
 mod reruns;
 mod rules;
 mod run;
+mod stalls;
 mod timeout;
 
 use std::future::Future;

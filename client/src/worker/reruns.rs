@@ -28,13 +28,19 @@ pub(super) struct Races {
     pub(super) last: String,
 }
 
+/// A message's position, partition and attempt.
+type Attempt = (u64, Option<u32>, u32);
+
+fn attempt<T>(delivery: &Delivery<T>) -> Attempt {
+    (delivery.position, delivery.partition(), delivery.attempt)
+}
+
 /// See the module. Shared by a worker's handlers.
 pub(super) struct Reruns {
     pub(super) pace: RateLimiter,
     /// Whether the subscription has a rate, and until when that is assumed.
     is_limited: tokio::sync::Mutex<(bool, Instant)>,
-    /// By position and attempt. A queue with a rate has no partitions.
-    released: Mutex<BTreeMap<(u64, u32), Races>>,
+    released: Mutex<BTreeMap<Attempt, Races>>,
 }
 
 impl Reruns {
@@ -66,16 +72,16 @@ impl Reruns {
         if released.len() == RELEASED_MAX {
             released.pop_first();
         }
-        released.insert((delivery.position, delivery.attempt), races);
+        released.insert(attempt(delivery), races);
         delivery.settle_shared(Outcome::release());
     }
 
     pub(super) fn was_released<T>(&self, delivery: &Delivery<T>) -> bool {
-        self.released.lock().contains_key(&(delivery.position, delivery.attempt))
+        self.released.lock().contains_key(&attempt(delivery))
     }
 
     /// The races of a message that has just arrived.
     pub(super) fn resume<T>(&self, delivery: &Delivery<T>) -> Races {
-        self.released.lock().remove(&(delivery.position, delivery.attempt)).unwrap_or_default()
+        self.released.lock().remove(&attempt(delivery)).unwrap_or_default()
     }
 }

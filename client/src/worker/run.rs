@@ -19,6 +19,7 @@ use super::job::{Ending, Job};
 use super::rate_limit::RateLimiter;
 use super::reruns::Reruns;
 use super::rules::{OnUndecodable, Rules};
+use super::stalls::{Background, Stalls};
 use super::timeout;
 use crate::codec::Codec;
 use crate::consumer::{Consumer, Delivery, FailedSettle, Lane, Outcome, ReceiveError, Undecodable};
@@ -63,6 +64,7 @@ pub(super) struct Run<T, C> {
     running: Running<T>,
     pub(super) rules: Rules,
     pub(super) reruns: Arc<Reruns>,
+    pub(super) background: Background,
 }
 
 /// Handlers at work, and the lanes they occupy.
@@ -120,7 +122,14 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     ) -> Self {
         let running =
             Running { tasks: JoinSet::new(), occupied: HashMap::new(), cancelled: JoinSet::new(), grace };
-        Self { core, consumer, running, rules, reruns: Arc::new(Reruns::new(pace)) }
+        Self {
+            core,
+            consumer,
+            running,
+            rules,
+            reruns: Arc::new(Reruns::new(pace)),
+            background: Background::default(),
+        }
     }
 
     pub(super) fn grace(&self) -> Duration {
@@ -143,21 +152,25 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         let mut renewal = tokio::time::interval((self.consumer.lease() / 4).max(RENEWAL_MIN));
         failures.set_missed_tick_behavior(MissedTickBehavior::Delay);
         renewal.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let stalls = Stalls::new(concurrency);
+        let mut stalled = stalls.subscribe();
         loop {
+            let has_place = self.running.tasks.len() < concurrency + *stalled.borrow_and_update();
             tokio::select! {
                 biased;
                 _ = &mut stop => return Ok(()),
                 Some(ended) = self.running.tasks.join_next_with_id() => {
                     if let Some((again, lane)) = self.running.over(ended) {
-                        self.handle(again, lane, handler);
+                        self.handle(again, lane, handler, &stalls);
                     }
                 }
+                _ = stalled.changed(), if !has_place => {}
                 _ = failures.tick() => self.report(),
                 _ = renewal.tick() => self.consumer.extend_untaken(),
-                next = paced(&self.reruns.pace, &mut self.consumer), if self.running.tasks.len() < concurrency => {
+                next = paced(&self.reruns.pace, &mut self.consumer), if has_place => {
                     if let Some(delivery) = self.arrived(next)? {
                         self.reruns.pace.begin();
-                        self.begin(delivery, handler);
+                        self.begin(delivery, handler, &stalls);
                     }
                 }
             }
@@ -181,7 +194,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         Ok(None)
     }
 
-    fn begin<H, F>(&mut self, delivery: Delivery<T>, handler: &H)
+    fn begin<H, F>(&mut self, delivery: Delivery<T>, handler: &H, stalls: &Stalls)
     where
         H: Fn(Job<T>) -> F,
         F: Future<Output: Into<Handled>> + Send + 'static,
@@ -189,16 +202,16 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         let lane = delivery.occupy();
         delivery.excuse(); // it is settled, or its lease is lost
         let races = self.reruns.resume(&delivery);
-        self.handle(Again { delivery: Arc::new(delivery), races }, lane, handler);
+        self.handle(Again { delivery: Arc::new(delivery), races }, lane, handler, stalls);
     }
 
     /// Runs the handler for a message, the first time or after a lost race.
-    fn handle<H, F>(&mut self, message: Again<T>, lane: Option<Lane>, handler: &H)
+    fn handle<H, F>(&mut self, message: Again<T>, lane: Option<Lane>, handler: &H, stalls: &Stalls)
     where
         H: Fn(Job<T>) -> F,
         F: Future<Output: Into<Handled>> + Send + 'static,
     {
-        let (work, ending) = self.work(message, handler);
+        let (work, ending) = self.work(message, handler, stalls);
         let task = self.running.tasks.spawn(work);
         if let Some(lane) = lane {
             self.running.occupied.insert(task.id(), (lane, ending));
@@ -206,13 +219,13 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     }
 
     /// Calls the handler for a message. What is returned does the work, and settles the message.
-    pub(super) fn work<H, F>(
+    pub(super) fn work<F>(
         &self,
         message: Again<T>,
-        handler: &H,
-    ) -> (impl Future<Output = Option<Again<T>>> + Send + 'static + use<T, C, H, F>, Ending)
+        handler: &dyn Fn(Job<T>) -> F,
+        stalls: &Stalls,
+    ) -> (impl Future<Output = Option<Again<T>>> + Send + 'static + use<T, C, F>, Ending)
     where
-        H: Fn(Job<T>) -> F,
         F: Future<Output: Into<Handled>> + Send + 'static,
     {
         let delivery = &message.delivery;
@@ -241,8 +254,13 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
             }
         });
         let (core, rules) = (self.core.clone(), self.rules);
-        let handling =
-            Handling { message, core, on_conflict: rules.on_conflict, reruns: self.reruns.clone() };
+        let handling = Handling {
+            message,
+            core,
+            on_conflict: rules.on_conflict,
+            reruns: self.reruns.clone(),
+            stalls: stalls.clone(),
+        };
         let work = timeout::within(rules.timeout, work);
         (handling.run(work).instrument(span), ending)
     }
@@ -281,6 +299,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
             }
         }
         self.running.tasks.shutdown().await;
+        let _ = tokio::time::timeout_at(end, self.background.finish()).await;
         if ended.is_ok() {
             let _ = self.consumer.settled().await; // an end is told by `detach`
             self.report();

@@ -86,10 +86,6 @@ impl Submitter {
         let output = rng.below(KEYS);
         let source = partition_of(input.as_bytes(), self.partitions);
         let target = self.in_ledger(output);
-        // Its own partition would refuse the step, and backpressure is meant to occupy a handler.
-        if source == target && self.book.open().stalled.values().any(|stalled| *stalled == target) {
-            return;
-        }
         let kind = Kind::Step { key: output, writes: rng.percent(30) };
         let item = self.book.open().begin(kind, Some([source, target]));
         let client = self.at(source);

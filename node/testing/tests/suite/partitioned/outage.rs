@@ -2,10 +2,10 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use futures::future::BoxFuture;
-use quorate_client::{BoxedIo, Connector, TcpConnector};
+use quorate_client::{BoxedIo, Connector, Job, TcpConnector};
 use tokio::sync::watch;
 
 use super::*;
@@ -120,4 +120,82 @@ async fn closing_does_not_wait_for_a_partition_that_went_down_after_it_was_used(
     cut.cut.send_replace(true);
     soon(producer.close()).await.unwrap();
     soon(consumer.detach()).await.unwrap();
+}
+
+#[tokio::test]
+async fn steps_that_wait_for_their_own_full_partition_do_not_stop_the_others() {
+    for prefetch in [0, 5] {
+        let (_cluster, client) = start(2).await;
+        create_with_full_partition(&client, "next", 8).await;
+        fill(&client, 2, 16).await;
+        let target = client.queue::<u32>("next");
+        let runs = Arc::new(AtomicU32::new(0));
+        let counted = runs.clone();
+        let worker = client.queue::<u32>("q").worker().concurrency(1).prefetch(prefetch);
+        let worker = worker.start(move |job: Job<u32>| {
+            counted.fetch_add(1, Ordering::Relaxed);
+            std::future::ready(job.transaction().publish(&target, Message::new(0).partition(job.value % 2)))
+        });
+        until(async || length(&client.partition(0), "next").await == 8).await;
+        assert_eq!(length(&client.partition(1), "q").await, 8);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(runs.load(Ordering::Relaxed), 9, "the concurrency still holds within a partition");
+
+        client.queues().purge("next").await.unwrap();
+        until(async || length(&client, "q").await == 0).await;
+        assert_eq!(runs.load(Ordering::Relaxed), 16);
+        worker.stop().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn step_whose_partition_goes_down_does_not_stop_the_others() {
+    let cluster = TestCluster::start().await;
+    let cut = Cut::default();
+    let direct = cluster.client();
+    direct.queues().create_partitioned("q", 2, 0, Default::default(), Default::default()).await.unwrap();
+    let builder = Client::builder().endpoints(cluster.endpoints()).timeout(2 * PATIENCE);
+    let client = builder.connector(cut.clone()).build().unwrap();
+    let mut is_cut = cut.cut.subscribe();
+    let _worker = client.queue::<u32>("q").worker().concurrency(1).start(move |job: Job<u32>| {
+        cut.cut.send_replace(true);
+        async move {
+            tokio::time::sleep(Duration::from_millis(10)).await; // the connection closes
+            job.local().transaction().put("done", "1")
+        }
+    });
+    publish(&direct, [Message::new(1).partition(1)]).await;
+    soon(is_cut.changed()).await.unwrap();
+    publish(&direct, [Message::new(0).partition(0)]).await;
+    until(async || length(&direct.partition(0), "q").await == 0).await;
+    assert_eq!(length(&direct.partition(1), "q").await, 1);
+}
+
+#[tokio::test]
+async fn batch_that_waits_for_its_own_full_partition_does_not_stop_the_others() {
+    let (_cluster, client) = start(2).await;
+    create_with_full_partition(&client, "next", 8).await;
+    publish(&client, (0..8).map(|n| Message::new(n).key(key_in(1, 2)))).await;
+    let target = client.queue::<u32>("next");
+    let has_run = AtomicBool::new(false);
+    let handler = |jobs: Vec<Job<u32>>| {
+        has_run.store(true, Ordering::Relaxed);
+        let copy = |job: &Job<u32>| Message::new(job.value).partition(job.partition().unwrap());
+        std::future::ready(jobs.iter().fold(client.transaction(), |all, job| all.publish(&target, copy(job))))
+    };
+    let test = async {
+        until(async || has_run.load(Ordering::Relaxed)).await;
+        publish(&client, [Message::new(0).partition(0)]).await;
+        until(async || length(&client.partition(0), "next").await == 1).await;
+        client.queues().purge("next").await.unwrap();
+        until(async || length(&client, "q").await == 0).await;
+    };
+    let worker = client.queue::<u32>("q").worker().batches(4, Duration::ZERO);
+    soon(worker.run_until(Box::pin(test), handler)).await.unwrap();
+    let mut consumer = target.consumer().attach().await.unwrap();
+    for value in 0..8 {
+        let delivery = next(&mut consumer).await;
+        assert_eq!(delivery.value, value);
+        delivery.ack().await.unwrap();
+    }
 }

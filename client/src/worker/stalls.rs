@@ -1,0 +1,96 @@
+//! Keeps a partition that is full or down from occupying all of a worker's handlers.
+//!
+//! A step whose commit takes long lends its handler to the other partitions. It keeps its lease and its key,
+//! and still counts towards the concurrency in its own partition, whose local keys it may be about to write.
+
+use std::future::{Future, poll_fn};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_simpoint::{Bug, planted};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::consumer::{Delivery, Stalled};
+
+const STALLED_AFTER: Duration = Duration::from_millis(500);
+
+/// Counts stalled commits. Clones share the count.
+#[derive(Clone)]
+pub(super) struct Stalls {
+    count: watch::Sender<usize>,
+    concurrency: usize,
+}
+
+/// One stalled commit, until it is dropped.
+pub(super) struct Stall {
+    count: watch::Sender<usize>,
+    _leases: Stalled,
+}
+
+impl Stalls {
+    pub(super) fn new(concurrency: usize) -> Self {
+        Self { count: watch::Sender::new(0), concurrency }
+    }
+
+    pub(super) fn subscribe(&self) -> watch::Receiver<usize> {
+        self.count.subscribe()
+    }
+
+    /// Runs the commit of these messages. If it stalls, the caller drops the stall once they are settled.
+    pub(super) async fn watch<T, F: Future>(
+        &self,
+        batch: &[Arc<Delivery<T>>],
+        mut commit: Pin<&mut F>,
+    ) -> (F::Output, Option<Stall>) {
+        let first = &batch[0];
+        if first.partition().is_none() || first.renewal().is_none() || planted(Bug::TransitHoldsHandler) {
+            return (commit.await, None);
+        }
+        if let Ok(result) = tokio::time::timeout(STALLED_AFTER, &mut commit).await {
+            return (result, None);
+        }
+        let stall = Stall { count: self.count.clone(), _leases: first.stall(batch.len(), self.concurrency) };
+        self.count.send_modify(|count| *count += 1);
+        (commit.await, Some(stall))
+    }
+}
+
+impl Drop for Stall {
+    fn drop(&mut self) {
+        self.count.send_modify(|count| *count -= 1);
+    }
+}
+
+/// The stalled commits of a batch worker, at most one for each partition.
+#[derive(Default)]
+pub(super) struct Background(Mutex<JoinSet<()>>);
+
+impl Background {
+    /// Returns the result of `work`, or `None` if it stalls and continues here. Only it may use `stalls`.
+    pub(super) async fn unless_stalled<F>(&self, stalls: &Stalls, mut work: Pin<Box<F>>) -> Option<F::Output>
+    where
+        F: Future + Send + 'static,
+    {
+        let result = poll_fn(|cx| match work.as_mut().poll(cx) {
+            Poll::Pending if *stalls.count.borrow() > 0 => Poll::Ready(None),
+            polled => polled.map(Some),
+        });
+        let result = result.await;
+        if result.is_none() {
+            let mut tasks = self.0.lock();
+            while tasks.try_join_next().is_some() {}
+            tasks.spawn(async { drop(work.await) });
+        }
+        result
+    }
+
+    /// Waits for all. Dropping the future cancels them.
+    pub(super) async fn finish(&self) {
+        let mut tasks = std::mem::take(&mut *self.0.lock());
+        while tasks.join_next().await.is_some() {}
+    }
+}
