@@ -117,3 +117,13 @@ async def test_a_cancelled_task_holds_its_key_during_its_cleanup(settings, keyed
             assert await events.get() == "other"
             finish.set()
             assert [await events.get(), await events.get()] == ["cleaned", "refund"]
+
+
+def test_a_job_without_a_lease_commits_after_its_handler_has_returned(client, queue):
+    source, jobs = client.queue("source"), Queue()
+    source.create(auto_ack=True)
+    with source.worker(concurrency=1)(jobs.put):
+        source.publish_many([1, 2])
+        first, _ = jobs.get(timeout=PATIENCE), jobs.get(timeout=PATIENCE)
+        first.transaction().publish(queue, 1).commit()
+    assert queue.stats().length == 1

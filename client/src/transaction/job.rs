@@ -27,6 +27,14 @@ impl JobLease {
     }
 }
 
+impl<T> Delivery<T> {
+    /// Whether a transaction has acknowledged it.
+    #[doc(hidden)]
+    pub fn is_committed(&self) -> bool {
+        self.pending_ack().is_committed()
+    }
+}
+
 impl Transaction {
     /// Treats the transaction as that of a job, like [`Job::transaction`](crate::Job::transaction).
     #[doc(hidden)]

@@ -35,6 +35,8 @@ struct Jobs {
     /// The host has taken the jobs up to this one.
     taken: u64,
     cancelled: Vec<u64>,
+    /// The last job had no lease.
+    is_auto_ack: bool,
     /// The jobs of cancelled handlers that still run, and since when. The worker holds their keys meanwhile.
     ending: BTreeMap<u64, (Vec<Job<Bytes>>, Instant)>,
 }
@@ -62,9 +64,15 @@ impl Open {
         self.jobs.lock().running.get(&number)?.0.iter().find(is_it).cloned()
     }
 
-    /// All jobs of a handler that has not been cancelled.
+    /// The jobs whose leases a handler's own commit needs. `None` if it has lost them.
     pub(super) fn batch(&self, number: u64) -> Option<Vec<Job<Bytes>>> {
-        Some(self.jobs.lock().running.get(&number)?.0.clone())
+        let jobs = self.jobs.lock();
+        if let Some((batch, _)) = jobs.running.get(&number) {
+            return Some(batch.clone());
+        }
+        let has_acked =
+            jobs.ending.get(&number).is_some_and(|(batch, _)| batch.iter().all(|job| job.is_committed()));
+        (has_acked || jobs.is_auto_ack).then(Vec::new)
     }
 
     fn is_auto_ack(&self, number: u64) -> bool {
@@ -76,6 +84,7 @@ impl Open {
         let _running = {
             let mut jobs = self.jobs.lock();
             jobs.last += 1;
+            jobs.is_auto_ack = batch[0].lease_left() == Duration::MAX;
             let number = jobs.last;
             jobs.running.insert(number, (batch, finish));
             Running(self.clone(), number)
