@@ -48,6 +48,7 @@ impl View {
         // Without a leader, nobody could change a shard's members.
         let mut led: Vec<_> =
             layout.shards.iter_mut().filter(|it| it.is_active && self.leader(it.id).is_some()).collect();
+        led.iter_mut().for_each(|entry| round.take_back(entry));
         led.iter_mut().for_each(|entry| round.repair(entry, &nodes));
         led.iter_mut().for_each(|entry| round.grow(entry));
         if !is_paused {
@@ -89,6 +90,20 @@ impl<'a> Round<'a> {
         });
         let busy = advancing.flat_map(|entry| [&entry.from, &entry.to]).filter(|name| view.node(name).is_up);
         Self { view, staying, zones, loads, busy: busy.cloned().collect(), started: Vec::new() }
+    }
+
+    /// Stops shrinking a shard once the removal of its node is cancelled. Without a quorum of the rest, that
+    /// move would never end.
+    fn take_back(&mut self, entry: &mut ShardEntry) {
+        let is_back = self.staying.contains_key(&entry.from) && self.view.node(&entry.from).is_up;
+        if is_back
+            && entry.to.is_empty()
+            && !entry.wants(&entry.from)
+            && entry.nodes.len() < self.view.replicas
+        {
+            let name = std::mem::take(&mut entry.from);
+            self.start(entry, "", &name);
+        }
     }
 
     /// Replaces a node that is lost or leaving. One that is down is replaced even during another move, which

@@ -221,3 +221,15 @@ fn a_replica_that_cannot_move_has_a_cause() {
     cluster.view.shards.clear();
     assert_eq!(causes(&cluster), [Cause::NoLeader]);
 }
+
+#[test]
+fn cancelled_removal_does_not_block_that_of_a_lost_node() {
+    let mut cluster = Cluster::new(3, 0, 3, 1);
+    cluster.set("n02", NodeView::default());
+    // The first move cannot end, because the rest has no quorum.
+    for (node, is_leaving) in [(1, true), (1, false), (2, true)] {
+        cluster.layout.nodes[node].is_leaving = is_leaving;
+        cluster.view.start_moves(&mut cluster.layout);
+    }
+    assert_eq!(cluster.layout.shards[0].nodes, ["n00", "n01"]);
+}
