@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use quorate_proto::v1;
+use quorate_terms::joins::EVENT_PREFIX;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
@@ -145,7 +146,24 @@ pub(crate) async fn read(
         Err(error) => error.partitions().ok_or(error)?,
         found => return found,
     };
-    // Its key may have put it in any partition.
+    let begun = Instant::now();
+    match Box::pin(read_any(calls, partitions, place, id, at_most)).await? {
+        // A waiter moves to its own partition at its signal or timeout.
+        None if id.starts_with(EVENT_PREFIX) => {
+            Box::pin(read_any(calls, partitions, place, id, at_most.saturating_sub(begun.elapsed()))).await
+        }
+        found => Ok(found),
+    }
+}
+
+/// A message's key may have put it in any partition.
+async fn read_any(
+    calls: &Caller,
+    partitions: u32,
+    place: (&str, &str),
+    id: &str,
+    at_most: Duration,
+) -> Result<Option<MessageStatus>, Error> {
     let read = |calls| read_one(calls, place, id, Duration::ZERO);
     let reads = each(calls, partitions).map(|calls| patiently(calls, read));
     let found = try_join_all(reads).await?.into_iter().zip(0..);

@@ -102,6 +102,9 @@ fn released(commit: &str) -> String {
         sed -i '/^\[profile/,$d' Cargo.toml &&
         CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false cargo build --locked --target-dir target"#;
     let program = dir.join("target/debug/quorate");
+    // Tests that run at the same time may want the same release.
+    let lock = std::fs::File::create(dir.with_extension("lock")).expect("a lock file");
+    lock.lock().expect("the lock");
     if !program.exists() {
         let built =
             Command::new("sh").args(["-c", script, "sh", commit]).arg(&dir).current_dir(root()).status();
@@ -298,4 +301,35 @@ fn relays_fan_ins_and_events_of_format_version_6_finish_after_an_upgrade_under_l
     assert_eq!(received, "full\npassed\ndirect\n");
     assert_eq!([cluster.stat("mail", "length"), cluster.stat("then", "length")], [0, 0]);
     load.judge(&cluster);
+}
+
+#[test]
+#[ignore = "full tier: builds a release"]
+fn signal_fails_while_the_shard_of_a_waiter_of_format_version_6_is_down() {
+    use crate::shards::{hosts, joins, run};
+
+    let old = released("63de46c");
+    let mut cluster = Cluster::prepare(3, &["--replicas", "1"]);
+    (0..3).for_each(|node| cluster.node(node).set_program(&[&old]));
+    cluster.start_all();
+    let runtime = crate::harness::runtime();
+    let client = cluster.client(s(120));
+    runtime.block_on(joins::create_queue(&client));
+    runtime.block_on(joins::begin_as_before_version_7(&client, 1));
+    run(&cluster, "cluster rebalance --pause").ok();
+    for node in 0..3 {
+        cluster.kill(node);
+        cluster.node(node).set_program(&[QUORATE]);
+        cluster.restart(node);
+    }
+    until_state(&cluster, "ready");
+    run(&cluster, "cluster upgrade finalize").ok();
+    until_state(&cluster, "done");
+
+    let host = hosts(&cluster, 1)[0];
+    cluster.kill(host);
+    run(&cluster, "signal paid-1 --timeout 5s").fails(4, &["shard 1"]);
+    cluster.restart(host);
+    run(&cluster, "signal paid-1 --timeout 60s").ok();
+    assert_eq!(runtime.block_on(joins::continued(&client, 1)), [1]);
 }

@@ -241,7 +241,10 @@ fn command_line_and_http_signal_events_and_explain_an_incomplete_fan_in() {
             .expect("a commit");
         let http = Curl::new(&cluster.nodes()[0].http_addr);
         http.call("POST /v1/events/paid/7", "not JSON").fails(400, "INVALID");
-        assert_eq!(http.ok("POST /v1/events/paid/7", r#"{"cents": 5}"#)["outcome"], "delivered");
+        let keyed = http.header("Idempotency-Key: payment-7");
+        for _ in 0..2 {
+            assert_eq!(keyed.ok("POST /v1/events/paid/7", r#"{"cents": 5}"#)["outcome"], "delivered");
+        }
         assert_eq!(cluster.quorate(&["signal", "paid/7", "1"]).ok().stdout, "duplicate\n");
         assert_eq!(cluster.json(&["signal", "paid/8"])["outcome"], "kept");
         let mut consumer = jobs.consumer().attach().await.expect("a consumer");

@@ -19,6 +19,7 @@ Examples:
 ")]
 pub(super) struct Args {
     /// The event's name.
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     name: String,
     /// Its value, at most 4 KiB of JSON.
     #[arg(default_value = "null", value_parser = parse_json)]

@@ -7,15 +7,17 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use quorate_terms::joins::STEP_FIELD;
+use quorate_terms::joins::{EVENT_HEADER, EVENT_PREFIX, STEP_FIELD, TIMEOUT_HEADER};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Join, JoinKind};
+use crate::message::Message;
 use crate::names::KvKey;
 use crate::reply::Refusal;
 use crate::store::{Read, StoreError};
-use crate::tables::row::{self, Value};
-use crate::tables::{Key, key};
+use crate::tables::hash::lane_of;
+use crate::tables::row::{self, Queue, Value};
+use crate::tables::{Key, QueueId, key};
 
 /// The KV key that lists the last relayed steps that did not fit their records.
 pub(crate) const REJECTED_KEY: &str = "$rejected-steps";
@@ -34,7 +36,7 @@ pub(crate) enum Record {
     ExpiredFanIn(Children),
     /// A waiter, whose timer is a delayed message in this partition.
     Waiting(Continuation),
-    /// A relayed waiter whose queue could not take the timer.
+    /// A waiter whose queue could not take the timer, or would have counted it against another partition.
     WaitingWithoutTimer(Continuation),
     /// The event came first.
     Early(String),
@@ -68,6 +70,14 @@ pub(crate) struct Continuation {
     /// The partition that has the record, as `namespace@partition`. A timeout has no command that names it.
     #[serde(default)]
     pub(crate) namespace: String,
+    /// Of a waiter without a timer: its queue's [`epoch`] when it began, if the queue existed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) epoch: Option<[u64; 2]>,
+}
+
+/// Changes when a queue is purged or created again, which ends its waiters.
+pub(crate) fn epoch(id: QueueId, queue: &Queue) -> [u64; 2] {
+    [id.queue, queue.waiter_purges]
 }
 
 /// The value of [`REJECTED_KEY`], oldest first.
@@ -123,7 +133,18 @@ fn is_set(bits: &[u8], index: u32) -> bool {
 
 impl Continuation {
     pub(crate) fn of(join: &Join, due_ms: u64, namespace: String) -> Self {
-        Self { queue: join.queue.clone(), message: STANDARD.encode(&join.message), due_ms, namespace }
+        Self {
+            queue: join.queue.clone(),
+            message: STANDARD.encode(&join.message),
+            due_ms,
+            namespace,
+            epoch: None,
+        }
+    }
+
+    /// Whether its queue, which has this epoch if it exists, was neither purged nor deleted meanwhile.
+    pub(crate) fn is_current(&self, epoch: Option<[u64; 2]>) -> bool {
+        self.epoch.is_none() || self.epoch == epoch
     }
 
     pub(crate) fn due_at(self, due_ms: u64) -> Self {
@@ -157,6 +178,18 @@ impl Record {
     }
 }
 
+/// Whether it is the message of a waiter. Its record makes it unique, and not its id: the previous waiter of
+/// the name may still be in the queue.
+pub(crate) fn is_waiter(message: &Message) -> bool {
+    message.id.starts_with(EVENT_PREFIX)
+        && message.headers.iter().any(|header| header.name == EVENT_HEADER || header.name == TIMEOUT_HEADER)
+}
+
+/// Stands for a message's queue and key; 0 without a key.
+pub(crate) fn lane(queue: &str, key: &[u8]) -> u64 {
+    if key.is_empty() { 0 } else { lane_of(&[queue.as_bytes(), b"\0", key].concat()) }
+}
+
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {
     // Strings and integers always serialise.
     serde_json::to_vec(value).unwrap_or_default().into()
@@ -175,6 +208,27 @@ pub(crate) fn read(rows: &impl Read, namespace: u32, name: KvKey<'_>) -> Result<
         Ok(Record::TimedFanIn { .. } | Record::WaitingWithoutTimer(_)) | Err(_) => Found::Other,
         Ok(record) => Found::Record(record),
     })
+}
+
+/// The waiter without a timer whose message has this id, if it still waits in this queue.
+pub(crate) fn untimed_waiter(
+    rows: &impl Read,
+    queue: QueueId,
+    name: &str,
+    epoch: [u64; 2],
+    id: &str,
+) -> Result<Option<Continuation>, StoreError> {
+    let Some(key) = KvKey::of(id).ok().filter(|_| id.starts_with(EVENT_PREFIX)) else { return Ok(None) };
+    let Found::Record(Record::WaitingWithoutTimer(then)) = read(rows, queue.namespace, key)? else {
+        return Ok(None);
+    };
+    Ok((then.queue == name && then.is_current(Some(epoch))).then_some(then))
+}
+
+/// Whether the key notes that this partition has relayed a step.
+pub(crate) fn is_relayed(rows: &impl Read, namespace: u32, name: KvKey<'_>) -> Result<bool, StoreError> {
+    let value = row::get::<Value>(rows, &key::kv(namespace, name))?;
+    Ok(value.is_some_and(|value| value.is_join && value.value == encode(&Record::Relayed)))
 }
 
 pub(crate) enum Found {

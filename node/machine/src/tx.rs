@@ -46,6 +46,8 @@ pub(crate) struct Tx<'a, S: Store> {
     /// Rows that transactions through exchanges have touched, by namespace.
     pub(crate) routed: BTreeMap<u32, u64>,
     pub(crate) placing: Placing,
+    /// The message that is being published finishes a fan-in or an event, and so needs no quota.
+    pub(crate) is_exempt: bool,
     pub(crate) sent: Sent,
     pub(crate) appending: crate::log::Appending,
     /// See [`Tx::has_unsent`].
@@ -103,6 +105,7 @@ impl<'a, S: Store> Tx<'a, S> {
             tenants: BTreeSet::new(),
             routed: BTreeMap::new(),
             placing: Placing::default(),
+            is_exempt: false,
             sent: Sent::default(),
             appending: Default::default(),
             some_unsent: None,

@@ -6,6 +6,7 @@ use futures::future::try_join_all;
 use quorate_machine::command::{CreateQueue, Op, PartitionQueue, PlaceNamespace, PutNamespace, Quotas};
 use quorate_machine::read::{self, QueueInfo};
 use quorate_machine::reply::{Refusal, Reply};
+use quorate_machine::versions::JOINS;
 use quorate_storage::state::StateReader;
 use quorate_terms::partitions::{PARTITIONS_MAX, SHARDS_MAX, bind};
 use tokio::time::Instant;
@@ -79,25 +80,52 @@ impl Service {
         partitions: u32,
         remap_keys: bool,
     ) -> Result<(), CommandError> {
+        let command = PartitionQueue { partitions, remaps_keys: remap_keys, ..PartitionQueue::default() };
+        self.set_partitions(context, name, command).await
+    }
+
+    /// [`Service::repartition`] with `remap_keys`, but safe to retry: a queue that already has the number
+    /// does not take over the namespace's local keys.
+    ///
+    /// # Errors
+    /// See [`CommandError`].
+    pub async fn raise_partitions(
+        &self,
+        context: &Context,
+        name: String,
+        partitions: u32,
+    ) -> Result<(), CommandError> {
+        let look = |state: &StateReader<'_>| read::partitions(state, context.namespace(), &name);
+        let (before, _) = self.query(context, [Need::Any(&name)], look).await?;
+        let command = PartitionQueue {
+            partitions,
+            remaps_keys: before != partitions,
+            // The first attempt may still be on its way into the log.
+            is_idempotent: self.shard(context)?.replica.written_version() >= JOINS,
+            ..PartitionQueue::default()
+        };
+        self.set_partitions(context, name, command).await
+    }
+
+    async fn set_partitions(
+        &self,
+        context: &Context,
+        name: String,
+        command: PartitionQueue,
+    ) -> Result<(), CommandError> {
         let served = context.served()?;
         let look = |state: &StateReader<'_>| {
-            served.key_use.check(&served.shard, state, context.namespace(), &name, partitions)
+            served.key_use.check(&served.shard, state, context.namespace(), &name, command.partitions)
         };
         // Without the confirmation, the command is refused anyway or changes nothing.
-        if remap_keys
-            && (2..=PARTITIONS_MAX).contains(&partitions)
+        if command.remaps_keys
+            && (2..=PARTITIONS_MAX).contains(&command.partitions)
             && let (Some(refusal), _) = self.query(context, [Need::Any(&name)], look).await?
         {
             return Err(refusal.into());
         }
         let create = CreateQueue { namespace: context.namespace().into(), name, ..CreateQueue::default() };
-        let command = PartitionQueue {
-            create,
-            partitions,
-            raises: true,
-            remaps_keys: remap_keys,
-            lacks_partitions: false,
-        };
+        let command = PartitionQueue { create, raises: true, ..command };
         let command = self.partition_command(context, command).await?;
         self.propose_any(context, check(context, command)?, None).await.map(drop)
     }

@@ -42,7 +42,7 @@ impl Service {
                 let problem = "must be set on the subscription before callers can wait for an outcome".into();
                 return Err(Refusal::Invalid { field: "keep_status_ms", problem }.into());
             }
-            read::status(state, namespace, source, id)
+            read::current_status(state, namespace, source, id)
         };
         loop {
             // Before the read, so that no later change is missed.

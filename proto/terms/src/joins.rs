@@ -19,3 +19,5 @@ pub const EVENT_BYTES_MAX: usize = 4096;
 pub const KEPT_MESSAGE_BYTES_MAX: usize = 48 * 1024;
 /// How long a finished record recognises repeats, and how long an event waits for its waiter.
 pub const KEPT_MS: u64 = 7 * 86_400_000;
+/// The value of [`TIMEOUT_HEADER`] in the message of a waiter.
+pub const NO_EVENT: &str = "no event";

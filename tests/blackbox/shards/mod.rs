@@ -52,7 +52,7 @@ fn shards(cluster: &Cluster) -> Vec<Value> {
 }
 
 /// The indexes of the nodes that are to hold a shard.
-fn hosts(cluster: &Cluster, shard: u64) -> Vec<usize> {
+pub fn hosts(cluster: &Cluster, shard: u64) -> Vec<usize> {
     let found = shards(cluster).into_iter().find(|one| one["shard"] == shard).expect("the shard");
     let has = |index: &usize| {
         found["nodes"]

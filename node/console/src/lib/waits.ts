@@ -4,6 +4,8 @@ import { eventName, type Children } from './joins';
 
 const EVENT_HEADER = 'quorate-event';
 const TIMEOUT_HEADER = 'quorate-timeout';
+/** That header on a waiter's message, which `waitOf` describes. */
+const NO_EVENT = 'no event';
 
 export interface Wait {
   name: string;
@@ -29,6 +31,7 @@ export function waitOf(id: string | null | undefined, progress: Standing, conten
 /** Why a timeout published a message: a fan-in's missing children, or else the server's own words. */
 export function timeoutOf(content: Content | undefined): Children | string | undefined {
   const value = header(content, TIMEOUT_HEADER);
+  if (value === NO_EVENT) return undefined;
   const match = value?.match(/^(\d+) of (\d+) done; missing: (\d+(?:, \d+)*)(?:, \.\.\.)?$/);
   if (!match) return value;
   const [, done, of, missing = ''] = match;

@@ -1,12 +1,16 @@
 //! Signals the events that transactions wait for.
 
 use axum::Json;
+use axum::response::IntoResponse;
 use quorate_machine::command::{Join, JoinKind, JoinOutcome};
 use quorate_node::service::transactions::Transaction;
 use quorate_terms::joins::{EVENT_BYTES_MAX, EVENT_PREFIX};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
+#[cfg(test)]
+use crate::extract::conditions::IdempotencyKey;
+use crate::extract::conditions::{idempotency, replayed};
 use crate::extract::{Caller, Path, RawBody, parse_json};
 use crate::problem::Result;
 use crate::route::{Route, routes};
@@ -37,15 +41,16 @@ struct Signalled {
 
 /// Signal an event
 ///
-/// The body is the event: at most 4 KiB of JSON, or empty for `null`. Repeating the request is safe.
-#[cfg_attr(test, utoipa::path(post, path = "/v1/events/{*name}", tag = "messages",
+/// The body is the event: at most 4 KiB of JSON, or empty for `null`. Repeating the request is safe, and with
+/// an idempotency key it returns the first outcome.
+#[cfg_attr(test, utoipa::path(post, path = "/v1/events/{*name}", tag = "messages", params(IdempotencyKey),
     request_body(content = Option<serde_json::Value>, content_type = "application/json"),
     responses((status = OK, description = "Committed. Check the outcome.", body = Signalled))))]
 async fn signal(
     caller: Caller,
     Path(name): Path<String>,
     body: RawBody<EVENT_BYTES_MAX>,
-) -> Result<Json<Signalled>> {
+) -> Result<impl IntoResponse> {
     let event: Box<RawValue> = parse_json(if body.bytes.is_empty() { b"null" } else { &body.bytes })?;
     let join = Join {
         key: format!("{EVENT_PREFIX}{name}"),
@@ -54,7 +59,8 @@ async fn signal(
         ..Join::default()
     };
     let transaction = Transaction { joins: vec![join], bytes: body.bytes.len(), ..Transaction::default() };
-    let done = caller.service().transact(&caller.context, transaction).await?;
+    let once = idempotency(&caller, &body.headers, [b"signal", name.as_bytes(), &body.bytes])?;
+    let done = caller.service().transact_once(&caller.context, transaction, once.as_ref()).await?;
     let outcome = match done.outcomes().next() {
         Some(JoinOutcome::Delivered) => SignalOutcome::Delivered,
         Some(JoinOutcome::Kept) => SignalOutcome::Kept,
@@ -62,5 +68,5 @@ async fn signal(
         Some(JoinOutcome::Duplicate) => SignalOutcome::Duplicate,
         Some(JoinOutcome::Relayed) | None => SignalOutcome::Relayed,
     };
-    Ok(Json(Signalled { outcome }))
+    Ok((replayed(done.duplicate), Json(Signalled { outcome })))
 }

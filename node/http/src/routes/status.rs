@@ -9,8 +9,10 @@ use quorate_machine::command::Cancel;
 use quorate_machine::read::{Finished, Status};
 use quorate_node::service::reason::Reason;
 use quorate_node::service::transactions::Transaction;
+use quorate_terms::joins::EVENT_PREFIX;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use tokio::time::Instant;
 
 use crate::extract::{Caller, Path, Query};
 use crate::json::progress::{Progress, progress};
@@ -96,8 +98,7 @@ async fn message_status(
         match Outcome::of(caller.service().message_status(&caller.context, source, &id, wait_ms).await)? {
             Outcome::Done((found, _)) => found,
             Outcome::Partitioned(partitions) => {
-                let partition = Box::pin(partition_of_id(&caller, partitions)).await?;
-                return caller.again().waiting(Duration::from_millis(wait_ms)).send(partition).await;
+                return Box::pin(in_any_partition(&caller, partitions, &id, wait_ms)).await;
             }
         };
     let unknown = || {
@@ -105,6 +106,21 @@ async fn message_status(
             .action("check the id; a finished message is known only for the subscription's keep_status_ms")
     };
     caller.large(&shown(source, caller.partition(), found.ok_or_else(unknown)?))
+}
+
+async fn in_any_partition(caller: &Caller, partitions: u32, id: &str, wait_ms: u64) -> Result<Response> {
+    let begun = Instant::now();
+    let ask = |wait_ms: u64| async move {
+        let partition = partition_of_id(caller, partitions).await?;
+        caller.again().with("wait_ms", wait_ms).waiting(Duration::from_millis(wait_ms)).send(partition).await
+    };
+    match ask(wait_ms).await {
+        // A waiter moves to its own partition at its signal or timeout.
+        Err(problem) if problem.reason() == Reason::UnknownMessage && id.starts_with(EVENT_PREFIX) => {
+            ask(wait_ms.saturating_sub(begun.elapsed().as_millis() as u64)).await
+        }
+        answer => answer,
+    }
 }
 
 /// The partition with the latest message of the request's id. A key may have sent it to any of them.

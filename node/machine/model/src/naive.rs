@@ -239,6 +239,8 @@ pub struct Queue {
     pub pressure: Option<Refusal>,
     /// The headers that tell its waiting dead letters apart.
     pub class_headers: Vec<String>,
+    /// How often it was purged since version 7.
+    pub purges: u64,
     /// Set if it is partitioned.
     pub partitioning: Option<crate::partitions::Partitioning>,
 }

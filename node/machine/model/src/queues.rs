@@ -47,6 +47,7 @@ impl Naive {
         let begin = self.former.remove(&path).map_or(space.floor, |(_, ends)| ends);
         let mut row = Queue {
             pressure: None,
+            purges: 0,
             partitioning: None,
             class_headers: Vec::new(),
             namespace: space.id,
@@ -181,7 +182,9 @@ impl Naive {
 
     pub(crate) fn purge(&mut self, command: &Purge) -> Outcome {
         let live: BTreeSet<u64> = self.consumers.keys().copied().collect();
+        let has_joins = self.has_joins;
         let queue = self.queue(&command.namespace, &command.name)?;
+        queue.purges += u64::from(has_joins);
         let id = queue.id;
         (1..queue.next_position()).for_each(|position| queue.trace(position, EventKind::Purged));
         let subs: Vec<(String, u32)> = queue.subs.iter().map(|(name, sub)| (name.clone(), sub.id)).collect();

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
-    Condition, IDEMPOTENCY_PREFIX, LeaseRange, Outcome as To, Permission, PublishTo, Put, Require,
+    Cancel, Condition, IDEMPOTENCY_PREFIX, LeaseRange, Outcome as To, Permission, PublishTo, Put, Require,
     Reschedule, Resource, SettleLease, SettleRange, Transact,
 };
 use quorate_machine::effect::{Effect, key_hash};
@@ -70,19 +70,7 @@ impl Naive {
             }
         }
         for one in &command.cancel {
-            self.queue(&command.namespace, &one.queue)?;
-            let (namespace, queue, id) = (command.namespace.clone(), one.queue.clone(), one.id.clone());
-            let cancel = Reschedule { namespace, queue, id, position: one.position, deliver_at_ms: 0 };
-            let done = match one.in_any_state {
-                true => self.cancel_in_any_state(&command.namespace, one),
-                false => self.reschedule(&cancel).map(drop),
-            };
-            match done {
-                Err(refusal) if !one.if_delayed || matches!(refusal, Refusal::InUse { .. }) => {
-                    return Err(refusal);
-                }
-                _ => {}
-            }
+            self.cancel(&command.namespace, one)?;
         }
         for (nth, one) in (0..).zip(&command.take_parked) {
             let sub = self.queue(&command.namespace, &one.queue)?.sub(&one.subscription)?;
@@ -97,12 +85,30 @@ impl Naive {
         }
         for put in &command.put {
             fields::put(put)?;
+            self.before_write(&command.namespace, put)?;
             done.versions.push(self.put(&command.namespace, put, false, true)?);
         }
         for (nth, join) in (command.publish.len() as u32..).zip(&command.joins) {
             self.join(&command.namespace, join, nth, &mut done)?;
         }
         Ok(done)
+    }
+
+    pub(crate) fn cancel(&mut self, namespace: &str, one: &Cancel) -> Result<(), Refusal> {
+        self.queue(namespace, &one.queue)?;
+        if self.cancel_waiter(namespace, one)? {
+            return Ok(());
+        }
+        let Cancel { queue, id, position, .. } = one.clone();
+        let cancel = Reschedule { namespace: namespace.into(), queue, id, position, deliver_at_ms: 0 };
+        let done = match one.in_any_state {
+            true => self.cancel_in_any_state(namespace, one),
+            false => self.reschedule(&cancel).map(drop),
+        };
+        match done {
+            Err(refusal) if !one.if_delayed || matches!(refusal, Refusal::InUse { .. }) => Err(refusal),
+            _ => Ok(()),
+        }
     }
 
     fn publish_part(&mut self, command: &Transact, nth: u32, done: &mut Transacted) -> Result<(), Refusal> {

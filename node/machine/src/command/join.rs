@@ -32,6 +32,10 @@ pub struct Join {
     /// The partition of its record: 0, unless the leader found one that an older client left in another.
     #[prost(uint32, tag = "9")]
     pub home: u32,
+    /// Only between partitions: instead of a step, it cancels the waiter in `queue`. Without a queue, it
+    /// deletes the record.
+    #[prost(bool, tag = "10")]
+    pub removes: bool,
 }
 
 /// What a [`Join`] does.

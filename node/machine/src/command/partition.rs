@@ -24,6 +24,9 @@ pub struct PartitionQueue {
     /// The leader found that the namespace has fewer. The command is then only checked, and refused.
     #[prost(bool, tag = "5")]
     pub lacks_partitions: bool,
+    /// A queue that already has this number does not take over the local keys. Since version 7.
+    #[prost(bool, tag = "6")]
+    pub is_idempotent: bool,
 }
 
 /// The oldest parcels of one outbox, for their target. It skips those that it has.

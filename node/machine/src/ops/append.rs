@@ -88,7 +88,12 @@ fn admit<S: Store>(
 ) -> Result<Vec<Option<u64>>, Stop> {
     let mut known = Vec::new();
     if messages.attributes & IDENTIFIED != 0 {
-        let ids: Vec<u128> = messages.heads().map(|message| id_of(&message.id)).collect();
+        let ids: Vec<u128> = messages
+            .heads()
+            .map(|message| {
+                if tx.version >= JOINS && crate::joins::is_waiter(&message) { 0 } else { id_of(&message.id) }
+            })
+            .collect();
         known = ids::resolve(tx, queue, &ids)?;
     }
     let fresh = |all: &[u32]| -> Vec<u32> {

@@ -18,6 +18,9 @@ use crate::{ids, lookup};
 pub(super) fn cancel<S: Store>(tx: &mut Tx<'_, S>, namespace: &str, command: &Cancel) -> Result<(), Stop> {
     let (queue, named) =
         (lookup::queue(&tx.rows, namespace, &command.queue)?, (command.position, &*command.id));
+    if super::joins::cancel_waiter(tx, queue, namespace, command)? {
+        return Ok(());
+    }
     let found = match command.in_any_state {
         true => unfinished(tx, queue, (&command.queue, named)),
         false => delayed(tx, queue, named),

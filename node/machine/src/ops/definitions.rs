@@ -51,7 +51,10 @@ pub(super) fn set_partitions<S: Store>(
     let (namespace, own) = partitions::split(namespace);
     let (namespace, own) = (namespace.into(), own.unwrap_or(0));
     let before = tx.queue(id)?.partitioning.take();
-    tx.namespace(id.namespace)?.partitioned_queues += u64::from(before.is_none());
+    let has_joins = tx.version >= crate::versions::JOINS;
+    let counts = tx.namespace(id.namespace)?;
+    counts.is_partitioned_since_joins |= has_joins && counts.partitioned_queues == 0;
+    counts.partitioned_queues += u64::from(before.is_none());
     let (name_text, before) = (name.into(), before.unwrap_or_default());
     tx.queue(id)?.partitioning =
         Some(Partitioning { namespace, name: name_text, count, own, turn: 0, origin, ..before });

@@ -47,7 +47,8 @@ pub(super) fn set_count<S: Store>(
     let row = tx.namespace(id.namespace)?;
     let keys_before = if row.partitioned_queues == 0 { 0 } else { row.key_partitions };
     // The same number with `remaps_keys` lets a queue take over the local keys.
-    if keys_before == 0 || remaps_keys && (before == keys_before || before == partitions) {
+    let takes_over = before == partitions && !command.is_idempotent;
+    if keys_before == 0 || remaps_keys && (before == keys_before || takes_over) {
         row.key_partitions = partitions;
     }
     let targets_end =

@@ -45,8 +45,10 @@ pub(crate) fn purge<S: Store>(tx: &mut Tx<'_, S>, command: &Purge) -> Done {
     for (name, sub) in lookup::subs(&tx.rows, queue)? {
         subs.push((name, sub, held_in(tx, sub, &mut left)?));
     }
+    let may_have_waiters = tx.version >= crate::versions::JOINS;
     let row = tx.queue(queue)?;
     row.purges += u64::from(row.pending > 0);
+    row.waiter_purges += u64::from(may_have_waiters);
     let next = row.next_position;
     trace::note_all(tx, queue, (1, next.saturating_sub(1)), EventKind::Purged, 0)?;
     for (name, sub, held) in subs {

@@ -124,7 +124,7 @@ pub(super) fn plan<S: Store>(
         }
         split.foreign.push((to, parcel));
     }
-    if !messages.is_copy {
+    if !messages.is_copy && !tx.is_exempt {
         quotas::check_bytes(tx.namespace(queue.namespace)?, messages.size())?;
     }
     Ok(Some(split))

@@ -66,6 +66,7 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
             }
         }
         for put in &command.put {
+            joins::before_write(tx, namespace, &command.namespace, put)?;
             done.versions.push(put::put(tx, namespace, put)?);
             bounds.check(tx)?;
         }

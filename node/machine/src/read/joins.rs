@@ -1,23 +1,30 @@
 //! Reads the records of fan-ins and events: where they are, whether a step fits, and which are stalled.
 
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
 use prost::Message as _;
 use quorate_terms::joins::FAN_IN_PREFIX;
 use quorate_terms::partitions;
 
 use super::error::ReadError;
 use super::explain::Obstacle;
-use super::transit::check_target;
-use crate::command::{Join, JoinKind};
+use super::transit::{check_target, outboxes};
+use crate::command::{Cargo, Join, JoinKind};
 use crate::joins::{self, Found, Record};
+use crate::limits::{PENDING_COPIES_MAX, RELAY_PARCELS_MAX, TRANSIT_BYTES_MAX};
 use crate::message::{Message, attributes};
 use crate::names::{KvKey, Name};
-use crate::reply::Refusal;
+use crate::reply::{Refusal, Span};
 use crate::store::{Read, StoreError};
+use crate::tables::row::{StoredParcel, Transit};
 use crate::tables::{Key, key, row};
 use crate::{lookup, quotas};
 
 /// Incomplete fan-ins that one explanation lists.
 const FAN_INS_LISTED: usize = 20;
+/// The steps for one blocked target fill at most about one part in this many of an outbox.
+const BACKLOG_SHARE: u64 = 8;
 
 /// The lowest of this shard's partitions of a namespace that has a record under the key.
 pub fn join_home(store: &impl Read, namespace: &str, key: &str) -> Result<Option<u32>, ReadError> {
@@ -56,10 +63,14 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
         if holds.kv_keys >= limit {
             return Err(Refusal::QuotaReached { what: "keys", limit }.into());
         }
-        quotas::check_bytes(&holds, join.key.len() as u64)?;
+    }
+    if record.is_none() || join.kind() == JoinKind::Timeout {
+        quotas::check_bytes(&quotas::holds(store, id)?, join.key.len() as u64)?;
     }
     let publishes = match (join.kind(), record.as_ref()) {
         (JoinKind::Signal, _) => false,
+        // Another child may be in transit, and make this one the last.
+        (JoinKind::Child, _) if lookup::whole_queue(store, namespace, &join.queue).is_ok() => true,
         (JoinKind::Child, None) => join.of == 1,
         (JoinKind::Child, Some(record)) => {
             record.open_children().is_some_and(|it| it.missing() == [join.index])
@@ -69,8 +80,55 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
     if publishes && matches!(partitions::split(namespace).1, None | Some(0)) {
         let message = Message::decode(join.message.clone()).unwrap_or_default();
         check_target(store, (namespace, &join.queue), &message, attributes(&message))?;
+        check_backlog(store, namespace, &join.queue)?;
     }
     Ok(())
+}
+
+/// The source of a step keeps it until its message has arrived, in one outbox for all queues. So a full queue
+/// gets only a share of that.
+fn check_backlog(store: &impl Read, namespace: &str, queue: &str) -> Result<(), ReadError> {
+    for outbox in outboxes(store, Some(namespace))?.into_iter().filter(|outbox| outbox.queue == queue) {
+        let Transit { messages, bytes, .. } = row::get(store, &Key::read(&outbox.key)?)?.unwrap_or_default();
+        if messages >= PENDING_COPIES_MAX / BACKLOG_SHARE || bytes >= TRANSIT_BYTES_MAX / BACKLOG_SHARE {
+            return Err(Refusal::TransitFull { partition: outbox.target, messages, bytes }.into());
+        }
+    }
+    Ok(())
+}
+
+/// The recent steps that a partition is relaying, and whose messages have one of these queues and keys.
+/// The iterator is used only if there are any steps.
+pub fn joins_ahead<'a>(
+    store: &impl Read,
+    namespace: &str,
+    messages: impl Iterator<Item = (&'a str, Bytes)>,
+) -> Result<Vec<Span>, ReadError> {
+    let to_first = Transit { cargo: Cargo::Joins.into(), ..Transit::default() };
+    let outbox = key::transit(lookup::namespace(store, namespace)?, &to_first);
+    let mut found = Vec::new();
+    if store.get(&outbox)?.is_none() {
+        return Ok(found);
+    }
+    let lanes: BTreeSet<u64> =
+        messages.map(|(queue, key)| joins::lane(queue, &key)).filter(|it| *it != 0).collect();
+    let all = key::transit_orders(&outbox);
+    let mut end = all.end();
+    for _ in 0..if lanes.is_empty() { 0 } else { RELAY_PARCELS_MAX } {
+        let Some((order, _)) = store.last(&all, &end)? else { break };
+        let number = key::last_u64(&order)?;
+        if row::get::<StoredParcel>(store, &key::parcel(number))?.is_some_and(|it| lanes.contains(&it.lane)) {
+            found.push(Span { first: number, last: number });
+        }
+        end = Key::read(&order)?;
+    }
+    Ok(found)
+}
+
+/// Whether the namespace had partitioned queues before version 7, and so may have records in any partition.
+pub fn may_have_old_joins(store: &impl Read, namespace: &str) -> Result<bool, ReadError> {
+    let row = quotas::holds(store, lookup::namespace(store, namespace)?)?;
+    Ok(row.partitioned_queues > 0 && !row.is_partitioned_since_joins)
 }
 
 /// The first incomplete fan-ins that a queue waits for, and the last relayed step for it that was rejected.

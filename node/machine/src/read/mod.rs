@@ -40,7 +40,7 @@ pub use differences::differences;
 pub use error::ReadError;
 pub use explain::{Obstacle, explain};
 pub use held::{Held, held, holder};
-pub use joins::{check_join, join_home};
+pub use joins::{check_join, join_home, joins_ahead, may_have_old_joins};
 pub use kv::{KvEntry, kv, kv_keys};
 pub use leases::{Leased, lease_messages, lease_part};
 pub use log::{
@@ -55,7 +55,7 @@ pub use producers::{ProducerInfo, producers, receipt};
 pub use queues::{QueueInfo, SubInfo, queue, queue_names, queues, subs};
 pub use routing::{Routing, routing};
 pub use stat::{Counts, Stat, stat};
-pub use status::{Finished, Status, status, sub_options};
+pub use status::{Finished, Status, current_status, status, sub_options};
 pub use summaries::{QueueSummary, SubSummary, summaries};
 pub use topology::{
     Bindings, Declared, bindings, declared, exchange, exchanges, is_fanning_out, stopped_bindings,

@@ -6,6 +6,7 @@ use super::error::ReadError;
 use super::peek::{self, Peeked, State};
 use super::rows::find;
 use crate::command::SubOptions;
+use crate::joins;
 use crate::store::Read;
 use crate::tables::hash::id_of;
 use crate::tables::{EventKind, Failures, SubId, key, row, time};
@@ -62,22 +63,58 @@ pub fn status(
     let kept: Option<row::Status> =
         row::get(store, &key::status(SubId { sub: sub.status_set, ..at }, id_of(id)))?;
     let now_ms = time::now_ms(store)?;
-    Ok(kept.filter(|kept| kept.expires_ms > now_ms).map(|kept| {
-        let (outcome, row::Status { position, attempt, published_at_ms, failures, .. }) =
-            (kept.outcome(), kept.clone());
-        let message = Peeked {
-            position,
-            state: State::Done,
-            with_key: false,
-            attempt,
-            published_at_ms,
-            token: 0,
-            consumer: String::new(),
-            due_at_ms: 0,
-            failures,
-            message: Bytes::new(),
-        };
-        let finished = Some(Finished { outcome, at_ms: kept.finished_at_ms, result: kept.result });
-        Status { message, progress: kept.progress, finished }
-    }))
+    Ok(kept.filter(|kept| kept.expires_ms > now_ms).map(of_row))
+}
+
+fn of_row(kept: row::Status) -> Status {
+    let (outcome, row::Status { position, attempt, published_at_ms, failures, .. }) =
+        (kept.outcome(), kept.clone());
+    let message = Peeked {
+        position,
+        state: State::Done,
+        with_key: false,
+        attempt,
+        published_at_ms,
+        token: 0,
+        consumer: String::new(),
+        due_at_ms: 0,
+        failures,
+        message: Bytes::new(),
+    };
+    let finished = Some(Finished { outcome, at_ms: kept.finished_at_ms, result: kept.result });
+    Status { message, progress: kept.progress, finished }
+}
+
+/// [`status`] as a client is to see it. A waiter whose message has left for another partition is not
+/// cancelled: it stays delayed until it arrives, and is then unknown here. One without a timer has position 0.
+pub fn current_status(
+    store: &impl Read,
+    namespace: &str,
+    source: (&str, &str),
+    id: &str,
+) -> Result<Option<Status>, ReadError> {
+    let (at, queue, sub) = find(store, namespace, source.0, source.1)?;
+    if let Some(then) = joins::untimed_waiter(store, at.queue, source.0, joins::epoch(at.queue, &queue), id)?
+    {
+        let waiting = row::Status { published_at_ms: time::now_ms(store)?, ..row::Status::default() };
+        return Ok(Some(delayed(of_row(waiting), then.due_ms)));
+    }
+    let Some(found) = status(store, namespace, source, id)? else { return Ok(None) };
+    if found.finished.as_ref().is_none_or(|finished| finished.outcome != EventKind::Cancelled) {
+        return Ok(Some(found));
+    }
+    let place = key::status(SubId { sub: sub.status_set, ..at }, id_of(id));
+    let kept: row::Status = row::get(store, &place)?.unwrap_or_default();
+    if kept.relayed_as == 0 {
+        return Ok(Some(found));
+    }
+    Ok(store.get(&key::parcel(kept.relayed_as))?.map(|_| delayed(found, kept.finished_at_ms)))
+}
+
+fn delayed(status: Status, due_at_ms: u64) -> Status {
+    Status {
+        message: Peeked { state: State::Delayed, due_at_ms, ..status.message },
+        finished: None,
+        ..status
+    }
 }

@@ -28,6 +28,7 @@ pub(crate) fn check_room<S: Store>(
     if !is_copy && !lengths.is_empty() {
         outbox::check_pressure(tx.queue(queue)?)?;
     }
+    let more = if tx.is_exempt { 0 } else { more };
     let counts = tx.namespace(queue.namespace)?;
     quotas::check_bytes(&if is_copy { Namespace { pinned_bytes: 0, ..*counts } } else { *counts }, more)?;
     if lengths.is_empty() || !is_limited(tx, queue)? || is_excepted(tx, queue, lengths)? {
@@ -144,7 +145,7 @@ fn is_over(sum: u64, limit: u64) -> bool {
 }
 
 /// Whether a queue or one of its subscriptions has a limit.
-fn is_limited<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, StoreError> {
+pub(crate) fn is_limited<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, StoreError> {
     let row = tx.queue(queue)?;
     let (limited, subs) = (row.settings.max_length != 0 || row.settings.max_bytes != 0, row.subs.len());
     for at in 0..subs {

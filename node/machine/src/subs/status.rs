@@ -81,6 +81,7 @@ pub(super) fn finish<S: Store>(
             attempt: run.attempt,
             published_at_ms,
             finished_at_ms: tx.now_ms,
+            relayed_as: 0,
             expires_ms: tx.now_ms.saturating_add(tx.sub(sub)?.keep_status_ms),
             failures,
             progress,
@@ -111,6 +112,20 @@ pub(crate) fn set_result<S: Store>(
     let place = place(tx, sub, id)?;
     let status = row::get(&tx.rows, &place)?.unwrap_or_default();
     Ok(put(tx, &place, &Status { result: result.clone(), ..status })?)
+}
+
+/// Notes in the status of a cancelled timer, if one is kept, that its message is on its way.
+pub(crate) fn set_relayed<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    id: u128,
+    relayed_as: u64,
+) -> Result<(), StoreError> {
+    let place = place(tx, sub, id)?;
+    match row::get(&tx.rows, &place)? {
+        Some(status) => put(tx, &place, &Status { relayed_as, ..status }),
+        None => Ok(()),
+    }
 }
 
 /// Replaces the progress of a leased message.

@@ -82,6 +82,9 @@ pub(crate) struct Namespace {
     /// Transactions may use its KV beside the leases of queues with this many partitions.
     #[prost(uint32, tag = "26")]
     pub key_partitions: u32,
+    /// None of its partitioned queues is older than version 7.
+    #[prost(bool, tag = "27")]
+    pub is_partitioned_since_joins: bool,
 }
 
 impl Namespace {

@@ -186,6 +186,9 @@ pub(crate) struct Queue {
     /// What compression has saved of `bytes_published`.
     #[prost(uint64, tag = "31")]
     pub bytes_saved: u64,
+    /// Counts every purge since version 7, for the waiters without a timer.
+    #[prost(uint64, tag = "32")]
+    pub waiter_purges: u64,
 }
 
 /// Positions that were left out.

@@ -81,6 +81,9 @@ pub(crate) struct StoredParcel {
     /// The relayed parcel that it was made of. Since version 7.
     #[prost(message, optional, tag = "6")]
     pub via: Option<Via>,
+    /// Of a join: the [`lane`](crate::joins::lane) of its message. Since version 7.
+    #[prost(fixed64, tag = "7")]
+    pub lane: u64,
 }
 
 /// A parcel of another partition. See [`super::Table::Onward`].

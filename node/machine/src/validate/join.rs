@@ -16,6 +16,9 @@ use crate::reply::{Problem, Refusal};
 pub(crate) fn join(join: &Join) -> Result<(), Refusal> {
     known::<JoinKind>("kind", join.kind)?;
     KvKey::of(&join.key)?;
+    if join.removes {
+        return invalid("removes", "is no step of a transaction");
+    }
     at_most("home", join.home.into(), (PARTITIONS_MAX - 1).into(), "")?;
     at_most("timeout_ms", join.timeout_ms, DELAY_MS_MAX, "ms")?;
     at_most("event", join.event.len() as u64, EVENT_BYTES_MAX as u64, "bytes")?;

@@ -152,7 +152,7 @@ fn join_in(join: v1::Join) -> Result<Join, Failure> {
         v1::JoinKind::Unspecified => return Err(Failure::invalid("joins: each step requires a known kind")),
     };
     let v1::Join { key, index, of, timeout_ms, queue, message, event, .. } = join;
-    Ok(Join { key, kind: kind.into(), index, of, timeout_ms, queue, message, event, home: 0 })
+    Ok(Join { key, kind: kind.into(), index, of, timeout_ms, queue, message, event, ..Join::default() })
 }
 
 fn outcome_out(outcome: JoinOutcome) -> v1::JoinOutcome {

@@ -1,7 +1,8 @@
 //! Finds the partition that has the record of a fan-in or an event, and asks it whether a step fits.
 //!
 //! That is partition 0, unless a client from before version 7 left the record in another. A shard that does
-//! not answer is skipped: the step then commits, and waits for partition 0.
+//! not answer is skipped: the step then commits, and waits for partition 0. A signal fails instead if its
+//! waiter may be in that shard, because it would never reach it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +13,6 @@ use prost::Message as _;
 use quorate_machine::command::{Cargo, Join, JoinKind, Parcel, Relay};
 use quorate_machine::message::Message;
 use quorate_machine::read::{self, ReadError};
-use quorate_machine::reply::Refusal;
 use quorate_machine::versions::JOINS;
 use quorate_raft::directory::RelayResponse;
 use quorate_terms::partitions::{bind, split, stored};
@@ -46,23 +46,26 @@ impl Service {
             let mut messages = vec![std::mem::take(&mut join.message)];
             context.principal().remove_false_user_ids(context.namespace(), &mut messages);
             (_, join.message, _) = pack(&messages, shard)?;
+            unassign_waiter(shard, context.namespace(), join);
         }
         if shard.replica.written_version() < JOINS {
             // A data shard is about to follow shard 0. Otherwise proposing refuses the joins.
             let is_raising = shard.id() != FIRST && self.0.directory.catalogue().layout.version >= JOINS;
             return if is_raising { Err(Unavailable::NoQuorum.into()) } else { Ok(()) };
         }
-        let each: Vec<_> =
-            all.joins.iter_mut().map(|join| self.find_home(served, context.namespace(), join)).collect();
+        // A transaction that deletes a name starts it anew.
+        let is_kept = |join: &&mut Join| !all.put.iter().any(|put| put.delete && put.key == join.key);
+        let asked = all.joins.iter_mut().filter(is_kept);
+        let each: Vec<_> = asked.map(|join| self.find_home(served, context.namespace(), join)).collect();
         let search = futures::stream::iter(each).buffer_unordered(probe::AT_ONCE).try_collect::<()>();
         let found = timeout(SEARCH_TIMEOUT, search).await;
         match found {
-            Ok(Err(refusal)) => probe::unless_committed(shard, all, refusal.into()).await,
+            Ok(Err(error)) => probe::unless_committed(shard, all, error).await,
             Ok(Ok(())) | Err(_) => Ok(()),
         }
     }
 
-    async fn find_home(&self, served: &Served, namespace: &str, join: &mut Join) -> Result<(), Refusal> {
+    async fn find_home(&self, served: &Served, namespace: &str, join: &mut Join) -> Result<(), CommandError> {
         let own = split(namespace).1.unwrap_or(0);
         // The state machine checks a step that stays in this partition.
         let local = read::join_home(&served.shard.state().read(), namespace, &join.key).unwrap_or_default();
@@ -70,21 +73,32 @@ impl Service {
             join.home = local.unwrap_or(own);
             return Ok(());
         }
-        let mut answer = RelayResponse::default();
-        if own > 0 {
-            answer = self.ask_about(served, namespace, 0, join).await;
-        }
+        let first = if own > 0 { self.ask_about(served, namespace, 0, join).await } else { None };
+        let has_first_answered = first.is_some();
+        let mut answer = first.unwrap_or_default();
         // A waiter ran in the partition of its message, which was also that of an older signal.
         if answer.home.is_none() && join.kind() != JoinKind::Wait {
-            let each = self
-                .other_shards(namespace)
-                .into_values()
-                .map(|at| self.ask_about(served, namespace, at, join));
+            let shards = self.other_shards(namespace);
+            let each = shards.values().map(|at| self.ask_about(served, namespace, *at, join));
             let others = futures::future::join_all(each).await;
-            answer = others.into_iter().find(|other| other.home.is_some()).unwrap_or(answer);
+            let silent = shards.keys().zip(&others).find_map(|(id, other)| other.is_none().then_some(*id));
+            answer = others.into_iter().flatten().find(|other| other.home.is_some()).unwrap_or(answer);
+            if let Some(shard) = silent.filter(|_| answer.home.is_none() && join.kind() == JoinKind::Signal)
+                && read::may_have_old_joins(&served.shard.state().read(), namespace)?
+            {
+                return Err(Unavailable::ShardDown(shard).into());
+            }
+        }
+        // A new name also takes a key in this partition.
+        if has_first_answered
+            && answer.home.is_none()
+            && let Err(ReadError::Refused(refusal)) =
+                read::check_join(&served.shard.state().read(), namespace, join)
+        {
+            return Err(refusal.into());
         }
         join.home = answer.home.unwrap_or(0);
-        probe::check(&answer, &join.queue)
+        Ok(probe::check(&answer, &join.queue)?)
     }
 
     /// A partition in each of the namespace's shards, except in that of partition 0.
@@ -102,18 +116,18 @@ impl Service {
         shards
     }
 
-    /// Asks the shard of a partition. The answer is empty if it gives none.
+    /// Asks the shard of a partition. `None` if it does not answer.
     async fn ask_about(
         &self,
         served: &Served,
         namespace: &str,
         partition: u32,
         join: &Join,
-    ) -> RelayResponse {
+    ) -> Option<RelayResponse> {
         let namespace = bind(namespace, partition);
         let shard = self.0.directory.catalogue().shard_of(&namespace);
         if served.relays.silent.lock().get(&shard).is_some_and(|at| at.elapsed() < SKIPPED_FOR) {
-            return RelayResponse::default();
+            return None;
         }
         let Message { id, key, priority, partition: assigned, .. } = probe::decode(&join.message);
         let outline = Message { id, key, priority, partition: assigned, ..Message::default() };
@@ -122,10 +136,19 @@ impl Service {
         let parcels = vec![Parcel { lengths: vec![messages.len() as u32], messages, ..Parcel::default() }];
         let command = Relay { namespace, cargo: Cargo::Joins.into(), parcels, ..Relay::default() };
         let answer = timeout(probe::TIMEOUT, self.deliver(command, Purpose::Probe)).await;
-        answer.ok().and_then(Result::ok).unwrap_or_else(|| {
+        answer.ok().and_then(Result::ok).or_else(|| {
             served.relays.silent.lock().insert(shard, Instant::now());
-            RelayResponse::default()
+            None
         })
+    }
+}
+
+/// Clients keep a waiter without a key in its step's partition. If its queue has fewer, its id decides.
+fn unassign_waiter(shard: &Shard, namespace: &str, join: &mut Join) {
+    let (JoinKind::Wait, own @ Some(1..)) = (join.kind(), split(namespace).1) else { return };
+    let message = probe::decode(&join.message);
+    if message.partition == own && read::partitions(&shard.state().read(), namespace, &join.queue).is_err() {
+        join.message = Message { partition: None, ..message }.encode_to_vec().into();
     }
 }
 

@@ -6,6 +6,7 @@
 //! (`onward`).
 
 mod health;
+mod join_order;
 mod joins;
 mod onward;
 mod probe;
@@ -142,7 +143,7 @@ impl Service {
             (read::partitions(&state, namespace, queue)?, read::outboxes(&state, Some(namespace))?)
         };
         let (blocked, mut found) = (served.relays.blocked.lock(), Vec::new());
-        for outbox in all.into_iter().filter(|_| partitions > 0) {
+        for outbox in all.into_iter().filter(|outbox| partitions > 0 || outbox.queue == queue) {
             let (source, count) = (outbox.source, outbox.messages);
             let what = match outbox.queue.as_str() {
                 _ if outbox.cargo == Cargo::Definitions => "changes of queues".into(),

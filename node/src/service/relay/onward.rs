@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use quorate_machine::command::{Relay, TrimRelayed};
+use quorate_machine::command::{Cargo, Relay, TrimRelayed};
 use quorate_machine::limits::RELAY_PARCELS_MAX;
 use quorate_machine::read::{self, Outbound};
 use tokio::time::{Instant, sleep, timeout};
@@ -79,6 +79,9 @@ impl Service {
                     return;
                 }
                 continue;
+            }
+            if let Some(last) = new.last().filter(|_| outbox.cargo == Cargo::Joins) {
+                served.await_earlier(outbox, taken.load(Ordering::Relaxed)..last.numbers.start).await;
             }
             let numbers = new.iter().map(|parcel| parcel.numbers.start).collect();
             let sent = self.send(served, outbox, outbox.target, numbers).await;

@@ -42,6 +42,8 @@ const STOPPED: u64 = 3;
 const UNFIT_STEP: u64 = 4;
 const KEY_QUOTA: u64 = 5;
 const BYTE_QUOTA: u64 = 6;
+/// Too much waits for the queue. `pending` has the target partition, the messages and their bytes.
+const BACKLOG: u64 = 7;
 
 /// The routes of a transaction's subjects and exchanges.
 pub(in crate::service) type Routes = (Vec<SubjectRoute>, Vec<ExchangeRoute>);
@@ -61,6 +63,10 @@ impl Service {
         let ((_, Some(1..)), served) = (split(context.namespace()), context.served()?) else {
             return Ok(Routes::default());
         };
+        // Other transactions come after a response that has waited for the arrival.
+        if !all.settle.is_empty() && !all.publish.is_empty() {
+            served.await_joins(context.namespace(), all).await?;
+        }
         let state = served.shard.state();
         let is_local = |queue: &str| read::partitions(&state.read(), context.namespace(), queue).is_ok();
         let mut outlines = BTreeMap::new();
@@ -186,6 +192,9 @@ pub(super) fn check(answer: &RelayResponse, queue: &str) -> Result<(), Refusal> 
         UNFIT_STEP => Refusal::Invalid { field: STEP_FIELD, problem: text.into() },
         KEY_QUOTA => Refusal::QuotaReached { what: "keys", limit: answer.limit },
         BYTE_QUOTA => Refusal::QuotaReached { what: "bytes", limit: answer.limit },
+        BACKLOG if let [partition, messages, bytes] = answer.pending[..] => {
+            Refusal::TransitFull { partition: partition as u32, messages, bytes }
+        }
         _ => Refusal::Invalid { field: "publish", problem: text.into() },
     })
 }
@@ -233,6 +242,10 @@ pub(super) fn respond(found: Result<RelayResponse, ReadError>) -> Result<RelayRe
         Refusal::QuotaReached { what, limit } => {
             answer =
                 RelayResponse { next: if what == "keys" { KEY_QUOTA } else { BYTE_QUOTA }, limit, ..answer };
+        }
+        Refusal::TransitFull { partition, messages, bytes } => {
+            answer =
+                RelayResponse { next: BACKLOG, pending: vec![partition.into(), messages, bytes], ..answer };
         }
         _ => {}
     }

@@ -197,7 +197,7 @@ async fn raise(
     }
     if !only_validates {
         widen(caller, &context, partitions).await?;
-        let done = service.repartition(&context, topic.name.to_string(), partitions, true).await.map(drop);
+        let done = service.raise_partitions(&context, topic.name.to_string(), partitions).await;
         service.await_partitions(&context, (&topic.name, deadline), done).await?;
     }
     Ok(())

@@ -4,11 +4,11 @@ mod publish;
 mod record;
 
 use prost::Message as _;
-use quorate_machine::command::{Cargo, Join, JoinKind, JoinOutcome, Put, Reschedule};
+use quorate_machine::command::{Cancel, Cargo, Join, JoinKind, JoinOutcome, Put, Reschedule};
 use quorate_machine::limits::{DELAY_MS_MAX, JOIN_RETRY_MS, JOIN_TIMER_MARGIN_MS};
-use quorate_machine::message::Message;
+use quorate_machine::message::{Message, attributes};
 use quorate_machine::reply::{Placed, Refusal, Transacted};
-use quorate_terms::joins::{CHILDREN_MAX, EVENT_BYTES_MAX, EVENT_HEADER, KEPT_MS, TIMEOUT_HEADER};
+use quorate_terms::joins::{CHILDREN_MAX, EVENT_BYTES_MAX, EVENT_HEADER, KEPT_MS, NO_EVENT, TIMEOUT_HEADER};
 use quorate_terms::partitions::bind;
 use serde_json::{Value, json};
 
@@ -39,6 +39,7 @@ impl Home {
 pub(crate) fn validate(join: &Join) -> Result<(), Refusal> {
     require((0..4).contains(&join.kind), "kind")?;
     fields::key(&join.key)?;
+    require(!join.removes, "removes")?;
     require(join.timeout_ms <= DELAY_MS_MAX, "timeout_ms")?;
     require(join.event.len() <= EVENT_BYTES_MAX, "event")?;
     let is_fan_in = matches!(join.kind(), JoinKind::Child | JoinKind::Timeout);
@@ -94,6 +95,21 @@ impl Naive {
 
     /// Applies a step that another partition has relayed.
     pub(crate) fn take_join(&mut self, namespace: &str, join: &Join) -> Result<(), Refusal> {
+        if join.removes && !join.queue.is_empty() {
+            let cancel = Cancel {
+                queue: join.queue.clone(),
+                id: join.key.clone(),
+                if_delayed: true,
+                ..Cancel::default()
+            };
+            let exists = self.queues.contains_key(&path(namespace, &join.queue));
+            return if exists { self.cancel(namespace, &cancel) } else { Ok(()) };
+        }
+        if join.removes {
+            let put = Put { key: join.key.clone(), delete: true, ..Put::default() };
+            self.before_write(namespace, &put)?;
+            return self.put(namespace, &put, false, false).map(drop);
+        }
         let mut home = Home::new(namespace, true);
         let reason = match self.record(&home, join) {
             Ok(record) => return self.atomically(|own| own.decide(&mut home, join, record)).map(drop),
@@ -113,6 +129,70 @@ impl Naive {
         let value = record::render(&json!({ "count": count, "last": last[last.len().saturating_sub(16)..] }));
         let put = Put { key: REJECTED.into(), value: value.into(), delete: false, ttl_ms: KEPT_MS };
         self.put(namespace, &put, true, false).map(drop)
+    }
+
+    /// Deleting the note of a relayed step deletes the record in partition 0. Deleting a record leaves its
+    /// waiter as a delayed message in its own partition.
+    pub(crate) fn before_write(&mut self, namespace: &str, put: &Put) -> Result<(), Refusal> {
+        let kept = self.kv.get(&path(namespace, &put.key)).filter(|kept| kept.is_join && put.delete);
+        let Some(Record { kind, body }) = kept.and_then(Record::of) else { return Ok(()) };
+        if kind == "relayed" {
+            let join = Join { key: put.key.clone(), removes: true, ..Join::default() };
+            let way = Way::to_first(namespace, Cargo::Joins, "");
+            self.send_parcel(Parcel::new(way, vec![join.encode_to_vec().into()]));
+        }
+        let Some(due_ms @ 1..) = body["due_ms"].as_u64() else { return Ok(()) };
+        let mut home = Home::new(namespace, true);
+        let queue = text(&body["queue"]);
+        let message = if kind == "waiting" {
+            self.take_timer(&home, queue, &put.key)?
+        } else {
+            self.kept_message(&home, &body)
+        };
+        let Some(message) = message else { return Ok(()) };
+        let delay_ms = due_ms.saturating_sub(self.now_ms);
+        let placing = std::mem::replace(&mut self.transit.placing, Placing::Passing);
+        let published = self.publish_decided(&mut home, queue, &Message { delay_ms, ..message });
+        self.transit.placing = placing;
+        published
+    }
+
+    /// Returns whether the cancel has ended a waiter without a timer.
+    pub(crate) fn cancel_waiter(&mut self, namespace: &str, cancel: &Cancel) -> Result<bool, Refusal> {
+        let is_waiter = cancel.position == 0 && cancel.id.starts_with("event/");
+        let kept = self.kv.get(&path(namespace, &cancel.id)).filter(|kept| kept.is_join && is_waiter);
+        let Some(Record { kind, mut body }) = kept.and_then(Record::of) else { return Ok(false) };
+        if kind == "relayed" && cancel.if_delayed {
+            let join = Join {
+                key: cancel.id.clone(),
+                queue: cancel.queue.clone(),
+                removes: true,
+                ..Join::default()
+            };
+            let way = Way::to_first(namespace, Cargo::Joins, "");
+            self.check_outbox(&way)?;
+            self.send_parcel(Parcel::new(way, vec![join.encode_to_vec().into()]));
+        }
+        let home = Home::new(namespace, true);
+        if kind != "waiting_without_timer"
+            || body["queue"] != cancel.queue
+            || self.kept_message(&home, &body).is_none()
+        {
+            return Ok(false);
+        }
+        body["due_ms"] = 0.into();
+        self.write_record(&home, &cancel.id, &Record::new("waiting", body), 0, false).map(|_| true)
+    }
+
+    /// Null if the queue does not exist.
+    fn epoch(&self, home: &Home, queue: &str) -> Value {
+        json!(self.queues.get(&path(&home.namespace, queue)).map(|queue| [queue.id, queue.purges]))
+    }
+
+    /// The message of a waiter without a timer, unless its queue was purged or deleted.
+    fn kept_message(&self, home: &Home, then: &Value) -> Option<Message> {
+        let is_current = then["epoch"].is_null() || then["epoch"] == self.epoch(home, text(&then["queue"]));
+        is_current.then(|| with_header(decode(record::bytes(&then["message"])), TIMEOUT_HEADER, NO_EVENT))
     }
 
     /// The step's record, or why the step does not fit it.
@@ -163,6 +243,13 @@ impl Naive {
         record: Option<Record>,
     ) -> Result<(JoinOutcome, u64), Refusal> {
         let needs_quota = record.is_none() && !home.is_accepted;
+        if join.kind() == JoinKind::Timeout && !home.is_accepted && partition(&home.namespace) == 0 {
+            let queue = self.whole_queue(&home.namespace, &join.queue)?;
+            queue.check_messages(
+                std::slice::from_ref(&join.message),
+                attributes(&decode(join.message.clone())),
+            )?;
+        }
         let (record, outcome) = match join.kind() {
             JoinKind::Child | JoinKind::Timeout => self.decide_fan_in(home, join, record)?,
             JoinKind::Wait | JoinKind::Signal => self.decide_event(home, join, record)?,
@@ -225,13 +312,14 @@ impl Naive {
                 Some(decode(join.message.clone()))
             }
             "waiting" => self.take_timer(home, queue, &join.key)?,
-            "waiting_without_timer" => Some(decode(record::bytes(&record.body["message"]))),
+            "waiting_without_timer" => self.kept_message(home, &record.body),
             "late" => return Ok((record, JoinOutcome::Late)),
             _ => return Ok((record, JoinOutcome::Duplicate)),
         };
-        let Some(message) = message else {
+        let Some(mut message) = message else {
             return Ok((Record::new("late", event.into()), JoinOutcome::Late));
         };
+        message.headers.retain(|header| header.name != TIMEOUT_HEADER);
         self.publish_decided(home, queue, &with_header(message, EVENT_HEADER, event))?;
         Ok((Record::new("delivered", Value::Null), JoinOutcome::Delivered))
     }
@@ -242,11 +330,15 @@ impl Naive {
         }
         let due_ms = self.now_ms + join.timeout_ms.max(1);
         let (kind, due_ms) = match self.set_timer(home, join) {
-            Ok(is_elsewhere) => ("waiting", if is_elsewhere { due_ms } else { 0 }),
+            Ok(Some(is_elsewhere)) => ("waiting", if is_elsewhere { due_ms } else { 0 }),
+            Ok(None) => ("waiting_without_timer", due_ms),
             Err(_) if home.is_accepted => ("waiting_without_timer", due_ms),
             Err(refusal) => return Err(refusal),
         };
-        let then = record::continuation(&join.queue, &join.message, due_ms, &home.namespace);
+        let mut then = record::continuation(&join.queue, &join.message, due_ms, &home.namespace);
+        if kind != "waiting" && !self.epoch(home, &join.queue).is_null() {
+            then["epoch"] = self.epoch(home, &join.queue);
+        }
         Ok((Record::new(kind, then), JoinOutcome::Kept))
     }
 
@@ -283,7 +375,11 @@ impl Naive {
             return Ok(Record::new("expired_fan_in", children.clone()));
         }
         then["due_ms"] = 0.into();
-        match if record.kind == "waiting" { self.take_timer(home, &queue, key) } else { Ok(Some(kept)) } {
+        match if record.kind == "waiting" {
+            self.take_timer(home, &queue, key)
+        } else {
+            Ok(self.kept_message(home, &then))
+        } {
             Ok(Some(message)) => self.publish_decided(home, &queue, &message)?,
             Ok(None) => {}
             Err(_) => then["due_ms"] = (self.now_ms + JOIN_RETRY_MS).into(),

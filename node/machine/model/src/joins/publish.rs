@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_machine::command::{Cargo, Join, Reschedule};
+use quorate_machine::command::{Cargo, Join, Reschedule, Retain};
 use quorate_machine::limits::JOIN_TIMER_MARGIN_MS;
 use quorate_machine::message::{Header, Message, attributes};
 use quorate_machine::reply::{Placed, PositionRun, Refusal};
 use quorate_machine::work::Kind;
+use quorate_terms::joins::{NO_EVENT, TIMEOUT_HEADER};
 
 use super::Home;
 use crate::naive::take_first;
@@ -65,19 +66,30 @@ impl Naive {
         self.place(&home.namespace, queue, &encoded)
     }
 
-    /// Stores a waiter's message here, delayed. Returns whether it belongs to another partition.
-    pub(super) fn set_timer(&mut self, home: &mut Home, join: &Join) -> Result<bool, Refusal> {
-        let message = decode(join.message.clone());
+    /// Stores a waiter's message here, delayed. Returns whether it belongs to another partition, or `None`
+    /// if it does and the queue has limits.
+    pub(super) fn set_timer(&mut self, home: &mut Home, join: &Join) -> Result<Option<bool>, Refusal> {
+        let message = with_header(decode(join.message.clone()), TIMEOUT_HEADER, NO_EVENT);
         let is_elsewhere = match self.whole_queue(&home.namespace, &join.queue)?.partitioning {
             Some(row) => self.home(&message, row)? != Some(row.own),
             None => false,
         };
+        let queue = self.whole_queue(&home.namespace, &join.queue)?;
+        let Retain { for_ms, bytes, count, latest_per_key, .. } = queue.settings.retain;
+        let has_lag_limit = queue.subs.values().any(|sub| sub.settings.max_lag > 0);
+        let has_limit = !queue.subs.is_empty() && queue.settings.max_length | queue.settings.max_bytes != 0;
+        if is_elsewhere && (has_limit || [for_ms, bytes, count] != [0; 3] || latest_per_key || has_lag_limit)
+        {
+            queue.check_messages(std::slice::from_ref(&join.message), attributes(&message))?;
+            home.published = Some(Placed { queue: join.queue.clone(), positions: vec![RELAYED], nth: 0 });
+            return Ok(None);
+        }
         let delay_ms = join.timeout_ms.max(1) + u64::from(is_elsewhere) * JOIN_TIMER_MARGIN_MS;
         let placing = std::mem::replace(&mut self.transit.placing, Placing::Chosen);
         let positions = self.store_decided(home, &join.queue, &Message { delay_ms, ..message });
         self.transit.placing = placing;
         home.published = Some(Placed { queue: join.queue.clone(), positions: positions?, nth: 0 });
-        Ok(is_elsewhere)
+        Ok(Some(is_elsewhere))
     }
 
     /// Cancels the message with this id if it is still delayed, and returns it without its delay.

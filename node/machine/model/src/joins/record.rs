@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::naive::Kept;
 
 /// The order in which fields are written.
-const FIELDS: [&str; 13] = [
+const FIELDS: [&str; 14] = [
     "count",
     "last",
     "key",
@@ -21,6 +21,7 @@ const FIELDS: [&str; 13] = [
     "message",
     "due_ms",
     "namespace",
+    "epoch",
     "reason",
 ];
 

@@ -123,7 +123,8 @@ impl Naive {
         let mut space = self.space(namespace)?;
         let has_others = self.queues.values().any(|it| it.namespace == space.id && it.partitioning.is_some());
         let keys_before = if has_others { space.key_partitions } else { 0 };
-        if keys_before == 0 || command.remaps_keys && [keys_before, count].contains(&before) {
+        let is_retry = command.is_idempotent && before == count;
+        if keys_before == 0 || command.remaps_keys && !is_retry && [keys_before, count].contains(&before) {
             space.key_partitions = count;
             self.set_space(namespace, space);
         }

@@ -9,10 +9,11 @@ use crate::error::Stop;
 use crate::limits::TRANSACTION_REACH_MAX;
 use crate::ops::messages::Messages;
 use crate::ops::transact::{check_session, committed, receipt};
-use crate::ops::{Range, put, require, split};
+use crate::ops::{Range, joins, put, require, split};
 use crate::reply::{Placed, Reply, Settled, Transacted};
 use crate::store::Store;
 use crate::tx::Tx;
+use crate::versions::JOINS;
 
 /// Publishes, keys or requirements of a plain transaction. It stays far below the limits on its work.
 const PARTS_MAX: usize = 16;
@@ -38,7 +39,7 @@ fn is_plain(command: &Transact) -> bool {
 }
 
 pub(super) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Result<Option<Reply>, Stop> {
-    if !is_plain(command) {
+    if !is_plain(command) || tx.version >= JOINS && command.put.iter().any(joins::may_delete_record) {
         return Ok(None);
     }
     let namespace = names::namespace(tx, &command.namespace)?;

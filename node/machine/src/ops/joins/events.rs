@@ -3,11 +3,14 @@
 //! A waiter's timer is its message, delayed, with the event's key as its id. It therefore has a status, and
 //! can be cancelled or purged. The timer stays with the record. If the message belongs to another partition,
 //! a deadline replaces the timer shortly before it is due.
+//!
+//! Such a timer must not use up this partition's limits or retention. With those, the record alone keeps the
+//! message, and stands in for it in statuses, cancels and purges.
 
-use quorate_terms::joins::{EVENT_HEADER, TIMEOUT_HEADER};
+use quorate_terms::joins::{EVENT_HEADER, NO_EVENT, TIMEOUT_HEADER};
 
 use super::Decision;
-use super::home::{Encoded, Home, decode, with_header};
+use super::home::{Encoded, Home, decode, in_transit, with_header};
 use crate::command::{Join, JoinOutcome};
 use crate::error::Stop;
 use crate::ids;
@@ -19,6 +22,8 @@ use crate::ops::put::Writer;
 use crate::ops::{cancel, reschedule, split};
 use crate::reply::{Placed, Refusal};
 use crate::store::{Store, StoreError};
+use crate::subs::{capacity, status};
+use crate::tables::hash::id_of;
 use crate::tables::{QueueId, SubId, chunk};
 use crate::transit::Placing;
 use crate::tx::Tx;
@@ -32,39 +37,62 @@ pub(super) fn wait<S: Store>(
 ) -> Result<Decision, Stop> {
     let message = decode(join.message.clone());
     if let Some(Record::Early(event)) = record {
-        return deliver(tx, home, &join.queue, message, &event);
+        home.publish(tx, &join.queue, &with_header(message, EVENT_HEADER, &event))?;
+        return Ok(Decision { record: Record::Delivered, outcome: JoinOutcome::Delivered });
     }
     let due_ms = tx.now_ms.saturating_add(join.timeout_ms.max(1));
-    let record = match set_timer(tx, home, join, message) {
-        Ok(is_elsewhere) => {
-            Record::Waiting(Continuation::of(join, if is_elsewhere { due_ms } else { 0 }, home.name()))
+    let timer = match set_timer(tx, home, join, with_header(message, TIMEOUT_HEADER, NO_EVENT)) {
+        Err(Stop::Refused(_)) if home.is_accepted => Timer::None,
+        timer => timer?,
+    };
+    let mut then = Continuation::of(join, due_ms, home.name());
+    let record = match timer {
+        Timer::Own => Record::Waiting(then.due_at(0)),
+        Timer::Foreign => Record::Waiting(then),
+        Timer::None => {
+            then.epoch = epoch(tx, home, &join.queue)?;
+            Record::WaitingWithoutTimer(then)
         }
-        Err(Stop::Refused(_)) if home.is_accepted => {
-            Record::WaitingWithoutTimer(Continuation::of(join, due_ms, home.name()))
-        }
-        Err(stop) => return Err(stop),
     };
     Ok(Decision { record, outcome: JoinOutcome::Kept })
 }
 
-/// Stores the timer in this partition. Returns whether its message belongs to another.
+/// The timer that a waiter has in this partition.
+enum Timer {
+    /// Its message belongs here.
+    Own,
+    /// Its message belongs to another partition.
+    Foreign,
+    None,
+}
+
+fn epoch<S: Store>(tx: &mut Tx<'_, S>, home: &Home, queue: &str) -> Result<Option<[u64; 2]>, Stop> {
+    let Some(id) = home.queue(&tx.rows, queue)? else { return Ok(None) };
+    Ok(Some(joins::epoch(id, tx.queue(id)?)))
+}
+
 fn set_timer<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &mut Home,
     join: &Join,
     message: Message,
-) -> Result<bool, Stop> {
+) -> Result<Timer, Stop> {
     let queue =
         home.queue(&tx.rows, &join.queue)?.ok_or_else(|| Refusal::UnknownQueue(join.queue.clone()))?;
     tx.queue(queue)?;
     let homes = split::homes(tx, queue, Encoded::of(&message).messages(), false)?;
     let is_elsewhere = homes.is_some_and(|homes| homes.each != [home.partition]);
+    if is_elsewhere && (tx.queue(queue)?.settings.retain.has_bounds() || capacity::is_limited(tx, queue)?) {
+        Encoded::of(&message).messages().check_attributes(tx, queue)?;
+        home.published = Some(Placed { queue: join.queue.clone(), positions: in_transit(), nth: 0 });
+        return Ok(Timer::None);
+    }
     let delay_ms = join.timeout_ms.max(1) + if is_elsewhere { JOIN_TIMER_MARGIN_MS } else { 0 };
     let outer = std::mem::replace(&mut tx.placing, Placing::Chosen);
     let positions = home.store(tx, queue, &Encoded::of(&Message { delay_ms, ..message }));
     tx.placing = outer;
     home.published = Some(Placed { queue: join.queue.clone(), positions: positions?, nth: 0 });
-    Ok(is_elsewhere)
+    Ok(if is_elsewhere { Timer::Foreign } else { Timer::Own })
 }
 
 pub(super) fn signal<S: Store>(
@@ -76,27 +104,43 @@ pub(super) fn signal<S: Store>(
     let (record, outcome) = match record {
         None => (Record::Early(join.event.clone()), JoinOutcome::Kept),
         Some(Record::Waiting(then)) => match take_timer(tx, home, &join.key, &then)? {
-            Some(message) => return deliver(tx, home, &then.queue, message, &join.event),
+            Some(mut message) => {
+                message.headers.retain(|header| header.name != TIMEOUT_HEADER);
+                replace_timer(tx, home, &then.queue, &with_header(message, EVENT_HEADER, &join.event))?;
+                (Record::Delivered, JoinOutcome::Delivered)
+            }
             None => (Record::Late(join.event.clone()), JoinOutcome::Late),
         },
-        Some(Record::WaitingWithoutTimer(then)) => {
-            return deliver(tx, home, &then.queue, decode(then.message()), &join.event);
+        Some(Record::WaitingWithoutTimer(then)) if then.is_current(epoch(tx, home, &then.queue)?) => {
+            home.publish_exempt(
+                tx,
+                &then.queue,
+                &with_header(decode(then.message()), EVENT_HEADER, &join.event),
+            )?;
+            (Record::Delivered, JoinOutcome::Delivered)
         }
+        Some(Record::WaitingWithoutTimer(_)) => (Record::Late(join.event.clone()), JoinOutcome::Late),
         Some(record @ Record::Late(_)) => (record, JoinOutcome::Late),
         Some(record) => (record, JoinOutcome::Duplicate),
     };
     Ok(Decision { record, outcome })
 }
 
-fn deliver<S: Store>(
+/// Publishes the message of a timer that was taken. If it is relayed, the timer's status refers to it.
+fn replace_timer<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &mut Home,
     queue: &str,
-    message: Message,
-    event: &str,
-) -> Result<Decision, Stop> {
-    home.publish(tx, queue, &with_header(message, EVENT_HEADER, event))?;
-    Ok(Decision { record: Record::Delivered, outcome: JoinOutcome::Delivered })
+    message: &Message,
+) -> Result<(), Stop> {
+    let before = tx.sent.span;
+    home.publish_exempt(tx, queue, message)?;
+    let Some(sent) = tx.sent.span.filter(|now| Some(*now) != before) else { return Ok(()) };
+    let Some(queue) = home.queue(&tx.rows, queue)? else { return Ok(()) };
+    for sub in tx.queue(queue)?.subs.clone() {
+        status::set_relayed(tx, SubId { queue, sub }, id_of(&message.id), sent.last)?;
+    }
+    Ok(())
 }
 
 /// Cancels the timer unless it is due or gone, and returns its message without the delay. The record's copy
@@ -144,7 +188,7 @@ pub(super) fn time_out<S: Store>(
 ) -> Result<Record, Stop> {
     let mut home = Home::of_timeout(namespace, &then);
     let due_ms = match take_timer(tx, &home, key, &then) {
-        Ok(Some(message)) => home.publish(tx, &then.queue, &message).map(|()| 0)?,
+        Ok(Some(message)) => replace_timer(tx, &mut home, &then.queue, &message).map(|()| 0)?,
         Ok(None) => 0,
         Err(Stop::Refused(_)) => tx.now_ms.saturating_add(JOIN_RETRY_MS),
         Err(failed) => return Err(failed),
@@ -157,8 +201,44 @@ pub(super) fn time_out_without_timer<S: Store>(
     namespace: u32,
     then: Continuation,
 ) -> Result<Record, Stop> {
-    Home::of_timeout(namespace, &then).publish(tx, &then.queue, &decode(then.message()))?;
+    let mut home = Home::of_timeout(namespace, &then);
+    if let Some(message) = kept_message(tx, &home, &then)? {
+        home.publish_exempt(tx, &then.queue, &message)?;
+    }
     Ok(Record::Waiting(then.due_at(0)))
+}
+
+/// The record is about to be deleted. A waiter that depends on it becomes a delayed message in its own
+/// partition, and still times out.
+pub(super) fn detach_waiter<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    key: &str,
+    record: &Record,
+) -> Result<(), Stop> {
+    let (Record::Waiting(then) | Record::WaitingWithoutTimer(then)) = record else { return Ok(()) };
+    let mut home = Home::of_timeout(namespace, then);
+    let message = match record {
+        _ if then.due_ms == 0 => None,
+        Record::Waiting(_) => take_timer(tx, &home, key, then)?,
+        _ => kept_message(tx, &home, then)?,
+    };
+    let Some(message) = message else { return Ok(()) };
+    let delay_ms = then.due_ms.saturating_sub(tx.now_ms);
+    let outer = std::mem::replace(&mut tx.placing, Placing::Passing);
+    let published = replace_timer(tx, &mut home, &then.queue, &Message { delay_ms, ..message });
+    tx.placing = outer;
+    published
+}
+
+/// The timeout message of a waiter without a timer, unless its queue was purged or deleted.
+fn kept_message<S: Store>(
+    tx: &mut Tx<'_, S>,
+    home: &Home,
+    then: &Continuation,
+) -> Result<Option<Message>, Stop> {
+    let is_current = then.is_current(epoch(tx, home, &then.queue)?);
+    Ok(is_current.then(|| with_header(decode(then.message()), TIMEOUT_HEADER, NO_EVENT)))
 }
 
 /// A relayed waiter whose name is taken can only time out. It loses its id, which belongs to the first one.

@@ -2,8 +2,8 @@
 
 use quorate_terms::joins::TIMEOUT_HEADER;
 
-use super::Decision;
 use super::home::{Home, decode, with_header};
+use super::{Decision, is_small};
 use crate::command::{Join, JoinOutcome};
 use crate::error::Stop;
 use crate::joins::{Children, Continuation, Record};
@@ -16,6 +16,7 @@ pub(super) fn child<S: Store>(
     join: &Join,
     record: Option<Record>,
 ) -> Result<Decision, Stop> {
+    let is_exempt = (record.is_some() || home.is_accepted) && is_small(join);
     let (mut children, timeout) = match record {
         None => (Children::new(join.of), None),
         Some(Record::FanIn(children)) => (children, None),
@@ -27,7 +28,8 @@ pub(super) fn child<S: Store>(
         false => JoinOutcome::Duplicate,
         true if children.remaining > 0 => JoinOutcome::Kept,
         true => {
-            home.publish(tx, &join.queue, &decode(join.message.clone()))?;
+            let publish = if is_exempt { Home::publish_exempt } else { Home::publish };
+            publish(home, tx, &join.queue, &decode(join.message.clone()))?;
             JoinOutcome::Delivered
         }
     };
@@ -64,6 +66,6 @@ pub(super) fn time_out<S: Store>(
     let done = children.done();
     let state = format!("{done} of {} done; missing: {}{more}", children.of, missing.join(", "));
     let message = with_header(decode(timeout.message()), TIMEOUT_HEADER, &state);
-    Home::of_timeout(namespace, timeout).publish(tx, &timeout.queue, &message)?;
+    Home::of_timeout(namespace, timeout).publish_exempt(tx, &timeout.queue, &message)?;
     Ok(Record::ExpiredFanIn(children))
 }

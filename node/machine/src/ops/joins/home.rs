@@ -4,7 +4,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_terms::partitions;
 
-use crate::command::{Cargo, Parcel};
+use crate::command::{Cargo, Join, Parcel};
 use crate::error::Stop;
 use crate::joins::Continuation;
 use crate::message::{Header, Message, attributes};
@@ -57,6 +57,16 @@ impl Home {
         Ok(lookup::find_queue(rows, self.id, Name::queue("queue", name)?)?)
     }
 
+    /// Refuses a step whose message its queue would not take later. Only partition 0 knows every queue.
+    pub(super) fn check_target<S: Store>(&self, tx: &mut Tx<'_, S>, join: &Join) -> Result<(), Stop> {
+        if self.is_accepted || self.partition > 0 {
+            return Ok(());
+        }
+        let unknown = || Refusal::UnknownQueue(join.queue.clone());
+        let queue = self.queue(&tx.rows, &join.queue)?.ok_or_else(unknown)?;
+        Encoded::of(&decode(join.message.clone())).messages().check_attributes(tx, queue)
+    }
+
     /// Publishes a message to a queue that this partition has.
     pub(super) fn store<S: Store>(
         &self,
@@ -78,6 +88,19 @@ impl Home {
             });
         }
         Ok(plan?.carry_out(tx)?)
+    }
+
+    /// [`Self::publish`] without the byte quota, which the name has passed when it began.
+    pub(super) fn publish_exempt<S: Store>(
+        &mut self,
+        tx: &mut Tx<'_, S>,
+        queue: &str,
+        message: &Message,
+    ) -> Result<(), Stop> {
+        tx.is_exempt = true;
+        let published = self.publish(tx, queue, message);
+        tx.is_exempt = false;
+        published
     }
 
     /// Publishes a message. If the step is accepted and the queue cannot take it now, it waits in an outbox.
@@ -111,7 +134,7 @@ impl Home {
     }
 }
 
-fn in_transit() -> Vec<PositionRun> {
+pub(super) fn in_transit() -> Vec<PositionRun> {
     vec![PositionRun { first_position: 0, count: 1, duplicate: false }]
 }
 

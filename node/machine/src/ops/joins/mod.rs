@@ -6,14 +6,17 @@
 mod events;
 mod fan_in;
 mod home;
+mod removal;
 
+use bytes::Bytes;
 use prost::Message as _;
 use quorate_simpoint::{Bug, planted};
-use quorate_terms::joins::{KEPT_MS, STEP_FIELD};
+use quorate_terms::joins::{KEPT_MESSAGE_BYTES_MAX, KEPT_MS, STEP_FIELD};
 use quorate_terms::partitions;
 
 pub(super) use self::events::reschedule_timer;
-use self::home::Home;
+use self::home::{Home, decode};
+pub(super) use self::removal::{before_write, cancel_waiter, may_delete_record};
 use super::put::{self, Writer};
 use crate::command::{Cargo, Join, JoinKind, JoinOutcome, Parcel, Put, Transact};
 use crate::error::Stop;
@@ -72,11 +75,15 @@ fn decide<S: Store>(
     found: Found,
 ) -> Result<(JoinOutcome, u64), Stop> {
     let record = found.fitting(join)?;
-    // A join that has begun can always finish.
-    let writer = Writer::Join { needs_quota: record.is_none() && !home.is_accepted };
+    // A join that has begun can always finish. A timeout is not needed for that, and stores its message.
+    let grows = record.is_none() || join.kind() == JoinKind::Timeout;
+    let writer = Writer::Join { needs_quota: grows && !home.is_accepted };
     let Decision { record, outcome } = match join.kind() {
         JoinKind::Child => fan_in::child(tx, home, join, record)?,
-        JoinKind::Timeout => fan_in::set_timeout(tx.now_ms, home, join, record),
+        JoinKind::Timeout => {
+            home.check_target(tx, join)?;
+            fan_in::set_timeout(tx.now_ms, home, join, record)
+        }
         JoinKind::Wait => events::wait(tx, home, join, record)?,
         JoinKind::Signal => events::signal(tx, home, join, record)?,
     };
@@ -103,16 +110,32 @@ fn write<S: Store>(
 fn relay<S: Store>(tx: &mut Tx<'_, S>, here: &Home, join: &Join) -> Result<u64, Stop> {
     let to = Transit { target: join.home, cargo: Cargo::Joins.into(), ..here.outbox() };
     transit::check_room(tx, here.id, &to)?;
-    let encoded = with_own_partition(tx, here, join)?.encode_to_vec();
-    let parcel =
-        Parcel { lengths: vec![encoded.len() as u32], messages: encoded.into(), ..Parcel::default() };
-    quotas::check_bytes(tx.namespace(here.id)?, join.message.len() as u64)?;
-    transit::push(tx, here.id, to, StoredParcel { parcel, ..StoredParcel::default() })?;
+    let placed = with_own_partition(tx, here, join)?;
+    // The leader has checked the quota for a new name.
+    if join.kind() != JoinKind::Child || !is_small(join) {
+        quotas::check_bytes(tx.namespace(here.id)?, join.message.len() as u64)?;
+    }
+    send(tx, here.id, to, &placed)?;
     if here.partition == 0 {
         return Ok(0);
     }
     // An older client would look for the record here, and start a second one.
     write(tx, here.id, &join.key, &Record::Relayed, join.timeout_ms, Writer::Join { needs_quota: false })
+}
+
+/// A child that needs no quota. Its name then exceeds the quota by at most one such message.
+fn is_small(join: &Join) -> bool {
+    join.message.len() <= KEPT_MESSAGE_BYTES_MAX
+}
+
+fn send<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, to: Transit, join: &Join) -> Result<(), StoreError> {
+    let encoded = join.encode_to_vec();
+    let parcel =
+        Parcel { lengths: vec![encoded.len() as u32], messages: encoded.into(), ..Parcel::default() };
+    // A timeout's message has no place in the order of the steps.
+    let key = if join.kind() == JoinKind::Timeout { Bytes::new() } else { decode(join.message.clone()).key };
+    let lane = joins::lane(&join.queue, &key);
+    transit::push(tx, namespace, to, StoredParcel { parcel, lane, ..StoredParcel::default() }).map(drop)
 }
 
 /// A step's message without a key, id or partition stays in the step's partition, as its other messages do.
@@ -138,6 +161,9 @@ pub(super) fn take_relayed<S: Store>(
     namespace: &str,
     join: &Join,
 ) -> Result<(), Stop> {
+    if join.removes {
+        return removal::take(tx, namespace, join);
+    }
     // Its source has validated it, but the partition that it added may have made its message longer.
     let is_too_long = |refusal: &Refusal| matches!(refusal, Refusal::Invalid { field: "message", .. });
     validate::join(join).or_else(|refusal| if is_too_long(&refusal) { Ok(()) } else { Err(refusal) })?;

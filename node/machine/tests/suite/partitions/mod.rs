@@ -177,7 +177,7 @@ fn raise(name: &str, partitions: u32) -> PartitionQueue {
         partitions,
         raises: true,
         remaps_keys: true,
-        lacks_partitions: false,
+        ..PartitionQueue::default()
     }
 }
 

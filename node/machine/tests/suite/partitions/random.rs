@@ -19,7 +19,7 @@ use quorate_machine::reply::Reply;
 use quorate_model::partitions::Movement;
 use quorate_terms::routing::EXCHANGES;
 
-use super::joins::{any_step, steps};
+use super::joins::{any_step, removal, steps};
 use super::{Cluster, PARTITIONS, attach, batch, bound, partitioned, plain, publish, raise};
 use crate::common::{holder, range};
 use crate::outbox::delete;
@@ -45,6 +45,8 @@ enum Step {
     Resend(u32),
     Transact(Option<u32>, Vec<(&'static str, Vec<Message>)>),
     Joins(u32, Vec<Join>),
+    /// Cancels the waiter of a step if that is set, and otherwise deletes its name.
+    Remove(u32, Join, bool),
     /// These partitions are down.
     Avoid(BTreeSet<u32>),
     Consume {
@@ -118,6 +120,7 @@ fn step() -> impl Strategy<Value = Step> {
         4 => (at(), select(&NAMES[..2]), 1..4u32, flag())
             .prop_map(|(at, queue, count, fails)| Step::Consume { at, queue, count, fails }),
         6 => (at(), collection::vec(any_step(&NAMES), 1..3)).prop_map(|(at, joins)| Step::Joins(at, joins)),
+        3 => (at(), any_step(&NAMES), flag()).prop_map(|(at, join, cancels)| Step::Remove(at, join, cancels)),
         1 => collection::btree_set(1..PARTITIONS, 0..3).prop_map(Step::Avoid),
         16 => send,
         5 => any::<Index>().prop_map(Step::Arrive),
@@ -222,6 +225,7 @@ impl Run {
                 drop(self.cluster.run(at, command));
             }
             Step::Joins(at, joins) => drop(self.cluster.run(at, steps(at, joins))),
+            Step::Remove(at, join, cancels) => drop(self.cluster.run(at, removal(at, &join, cancels))),
             Step::Avoid(down) => {
                 self.cluster
                     .ok(0, AvoidPartitions { namespace: String::new(), partitions: Vec::from_iter(down) });

@@ -321,6 +321,8 @@ fn kv_store_has_the_partition_count_of_the_first_created_queue_until_keys_are_re
     assert_eq!(counts(cluster), [None, Some(3), Some(3)]);
     cluster.define(PartitionQueue { remaps_keys: false, ..raise("c", 4) });
     assert_eq!(counts(cluster), [None, Some(3), Some(3)]);
+    cluster.define(PartitionQueue { is_idempotent: true, ..raise("c", 4) });
+    assert_eq!(counts(cluster), [None, Some(3), Some(3)], "a retried raise changes nothing");
     cluster.define(raise("c", 4));
     assert_eq!(counts(cluster), [Some(4), Some(4), None]);
     cluster.define(raise("b", 2));

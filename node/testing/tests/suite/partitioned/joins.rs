@@ -1,6 +1,6 @@
 //! Fan-ins and events whose steps run in different partitions.
 
-use quorate_client::{Obstacle, StepOutcome, Transaction};
+use quorate_client::{Job, MessageState, Obstacle, Quotas, StepOutcome, SubscriptionOptions, Transaction};
 
 use super::*;
 
@@ -94,5 +94,106 @@ async fn step_that_does_not_fit_its_record_is_refused_in_every_partition() {
             local.transaction().wait_for_event("other", DAY, &missing, 1).commit().await,
             &Reason::UnknownQueue,
         );
+    }
+}
+
+#[tokio::test]
+async fn timeout_is_refused_if_its_queue_would_not_take_it() {
+    let (_cluster, client) = start(2).await;
+    for local in [client.clone(), client.partition(1)] {
+        let set = |queue, message| {
+            local.transaction().fan_in_timeout("f", 2, DAY, &client.queue::<u32>(queue), message).commit()
+        };
+        refused(set("missing", Message::new(1)).await, &Reason::UnknownQueue);
+        refused(set("q", Message::new(1).priority(1)).await, &Reason::Invalid);
+    }
+}
+
+#[tokio::test]
+async fn timeouts_of_begun_fan_ins_count_against_the_quota() {
+    let (_cluster, client) = start(2).await;
+    let queue = client.queue::<String>("q");
+    client.transaction().fan_in("f", (0, 2), &queue, String::new()).commit().await.unwrap();
+    let quotas = Quotas { bytes: 10, ..Quotas::default() };
+    client.namespaces().update("default", quotas, None).await.unwrap();
+    let timeout = client.transaction().fan_in_timeout("f", 2, DAY, &queue, "x".repeat(40_000));
+    refused(timeout.commit().await, &Reason::QuotaReached);
+}
+
+#[tokio::test]
+async fn name_takes_a_key_where_its_steps_run_until_it_is_deleted_there() {
+    let (_cluster, client) = start(2).await;
+    client.namespaces().set_key_quotas("default", Some(1), None).await.unwrap();
+    let queue = client.queue::<u32>("q");
+    let local = client.partition(1);
+    let run = |name| local.transaction().fan_in(name, (0, 1), &queue, 1).commit();
+    for _ in 0..2 {
+        run("a").await.unwrap();
+        local.transaction().delete("fan-in/a").commit().await.unwrap();
+    }
+    assert_eq!(length(&client, "q").await, 2);
+    run("a").await.unwrap();
+    client.transaction().delete("fan-in/a").commit().await.unwrap();
+    refused(run("b").await, &Reason::QuotaReached);
+}
+
+#[tokio::test]
+async fn waiter_without_a_key_may_use_a_queue_with_fewer_partitions_and_wait_again() {
+    let (_cluster, client) = start(4).await;
+    create(&client, "two", 2).await;
+    for _ in 0..2 {
+        let anew = client.partition(3).transaction().delete("event/e");
+        anew.wait_for_event("e", DAY, &client.queue::<u32>("two"), 1).commit().await.unwrap();
+        assert_eq!(outcome(client.transaction().signal("e", &1)).await, StepOutcome::Delivered);
+        let mut consumer = client.queue::<u32>("two").consumer().attach().await.unwrap();
+        next(&mut consumer).await.ack().await.unwrap();
+        consumer.detach().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn status_follows_a_signalled_waiter_to_its_partition() {
+    let (_cluster, client) = start(2).await;
+    publish(&client, [Message::new(0).partition(1)]).await;
+    let options = SubscriptionOptions::default().keep_status(DAY);
+    client.subscriptions("q").set_options("default", &options).await.unwrap();
+    let queue = client.queue::<u32>("q");
+    let waiter = client.transaction().wait_for_event("e", DAY, &queue, Message::new(1).partition(1));
+    waiter.commit().await.unwrap();
+    let full = QueueSettings { max_length: Some(1), ..QueueSettings::default() };
+    client.queues().update("q", &full, 1).await.unwrap();
+    let signal = client.transaction().signal("e", &1).commit();
+    let work = async {
+        until(async || client.queues().stat_with_transit("q", "").await.unwrap().1 == 1).await;
+        assert_eq!(queue.status("event/e").await.unwrap().unwrap().state, MessageState::Delayed);
+        let mut consumer = attach(&client, 8).await;
+        for _ in 0..2 {
+            next(&mut consumer).await.ack().await.unwrap();
+        }
+    };
+    let (status, signalled, ()) =
+        tokio::join!(soon(queue.wait("event/e", PATIENCE)), soon(signal), soon(work));
+    signalled.unwrap();
+    assert_eq!(status.unwrap().unwrap().position, 2);
+}
+
+#[tokio::test]
+async fn message_of_a_fan_in_keeps_its_place_among_the_steps_of_its_key() {
+    for partitions in [0, 2] {
+        let (_cluster, client) = start(2).await;
+        create(&client, "next", partitions).await;
+        let keyed = |value| Message::new(value).key(key_in(1, 2));
+        publish(&client, (0..30).map(|n| keyed(2 * n))).await;
+        let target = client.queue::<u32>("next");
+        let mut consumer = target.consumer().attach().await.unwrap();
+        let _worker = client.queue::<u32>("q").worker().start(move |job: Job<u32>| {
+            let step = job.transaction().publish(&target, keyed(job.value));
+            std::future::ready(step.fan_in(&job.value.to_string(), (0, 1), &target, keyed(job.value + 1)))
+        });
+        for value in 0..60 {
+            let delivery = next(&mut consumer).await;
+            assert_eq!(delivery.value, value);
+            delivery.ack().await.unwrap();
+        }
     }
 }

@@ -1,0 +1,65 @@
+//! Keeps a relayed step of a fan-in or an event in order with the other messages of its partition.
+//!
+//! Its message takes a detour through partition 0. So the step waits for earlier messages, and later steps
+//! with its queue and key wait for it.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use quorate_machine::command::Cargo;
+use quorate_machine::read::{self, Outbound};
+use quorate_machine::reply::Refusal;
+use quorate_terms::partitions::bind;
+use tokio::time::{Instant, timeout};
+
+use super::probe;
+use super::send::RETRY_MIN;
+use crate::service::error::CommandError;
+use crate::service::served::Served;
+use crate::service::transactions::Transaction;
+
+/// A message that partition 0 cannot pass on does not mark its outbox as blocked.
+const EARLIER_WAIT: Duration = Duration::from_secs(1);
+/// Short, because the other transactions on the same stream wait too.
+const JOIN_WAIT: Duration = Duration::from_millis(50);
+
+impl Served {
+    /// Waits for the messages with these numbers that the partition of `joins` sends to working targets.
+    pub(super) async fn await_earlier(&self, joins: &Outbound, numbers: Range<u64>) {
+        let namespace = bind(&joins.namespace, joins.source);
+        let mut changes = self.shard.hub.transit_changes();
+        let deadline = Instant::now() + EARLIER_WAIT;
+        while self.is_sending(&namespace, &numbers) && Instant::now() < deadline {
+            // An outbox becomes blocked without a change of the state.
+            drop(timeout(RETRY_MIN, changes.changed()).await);
+        }
+    }
+
+    fn is_sending(&self, namespace: &str, numbers: &Range<u64>) -> bool {
+        let state = self.shard.state().read();
+        read::outboxes(&state, Some(namespace)).unwrap_or_default().into_iter().any(|outbox| {
+            matches!(outbox.cargo, Cargo::Placed | Cargo::Unplaced)
+                && read::parcel_numbers(&state, &outbox.key, numbers.clone()).is_ok_and(|all| !all.is_empty())
+                && !self.relays.blocked.lock().contains_key(&(outbox.key, outbox.target))
+        })
+    }
+
+    /// Waits for the relayed steps that a transaction's messages would overtake. If they take long, the
+    /// client has to send it again.
+    pub(super) async fn await_joins(&self, namespace: &str, all: &Transaction) -> Result<(), CommandError> {
+        // An unknown namespace is refused later.
+        let ahead = {
+            let keys = all.publish.iter().flat_map(|(queue, messages)| {
+                messages.iter().map(|encoded| (queue.as_str(), probe::decode(encoded).key))
+            });
+            read::joins_ahead(&self.shard.state().read(), namespace, keys).unwrap_or_default()
+        };
+        let deadline = Instant::now() + JOIN_WAIT;
+        for span in ahead {
+            if self.arrived(span, deadline.saturating_duration_since(Instant::now())).await.is_err() {
+                return probe::unless_committed(&self.shard, all, Refusal::Postponed.into()).await;
+            }
+        }
+        Ok(())
+    }
+}
