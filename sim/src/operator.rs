@@ -16,13 +16,15 @@ use crate::history::History;
 use crate::interpose;
 use crate::plan::{Action, Ending, Layout};
 use crate::seed::Rng;
-use crate::workload::flows::{self, Book, LEDGER, ORDERS};
+use crate::workload::flows::{self, Book, LEDGER};
 use crate::world::World;
 
 /// Some calls wait for other shards.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_AFTER: Duration = Duration::from_millis(300);
 const POLL_EVERY: Duration = Duration::from_millis(10);
+/// The namespace that is created during the faults.
+const ADDED: &str = "added";
 
 type Job = Box<dyn FnOnce(Desk) -> LocalBoxFuture<'static, ()>>;
 
@@ -125,6 +127,7 @@ impl Operator {
                 });
             }
             Action::MoveReplica => self.move_replica(&mut rng, world),
+            Action::AddShard => self.add(async |desk| desk.create_namespace(ADDED).await),
             Action::Recreate | Action::Raise | Action::StopShard => {}
         }
     }
@@ -267,9 +270,7 @@ impl Desk {
         let layout = &self.layout;
         let namespaces = self.client.namespaces();
         for name in layout.namespaces.iter().filter(|name| **name != "default") {
-            let create = async || namespaces.create_partitioned(name, Quotas::default(), 1).await;
-            self.persist("create a namespace", async || unless(Reason::NamespaceExists, create().await))
-                .await;
+            self.create_namespace(name).await;
         }
         if layout.partitions > 0 {
             let add =
@@ -284,6 +285,11 @@ impl Desk {
         if let Some(tight) = layout.tight {
             self.set_quotas(tight.quotas, tight.keys).await;
         }
+    }
+
+    async fn create_namespace(&self, name: &str) {
+        let create = async || self.client.namespaces().create_partitioned(name, Quotas::default(), 1).await;
+        self.persist("create a namespace", async || unless(Reason::NamespaceExists, create().await)).await;
     }
 
     async fn set_quotas(&self, quotas: Quotas, keys: u64) {
@@ -327,11 +333,12 @@ impl Desk {
         }
         self.book.open().raise_ledger(count);
         let queues = self.home().queues();
-        self.persist("raise the ledger's count", async || queues.repartition(LEDGER, count, 0, true).await)
-            .await;
-        // A raise that was repeated gives its queue the right to local keys.
-        let all = self.layout.partitions;
-        self.persist("keep the local keys", async || queues.repartition(ORDERS, all, 0, true).await).await;
+        // With its own count, a new call would give the ledger the local keys.
+        let raise = async || {
+            let remap_keys = queues.partitions(LEDGER).await? < count;
+            queues.repartition(LEDGER, count, 0, remap_keys).await
+        };
+        self.persist("raise the ledger's count", raise).await;
         self.book.open().raise_ledger(count);
     }
 }

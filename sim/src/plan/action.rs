@@ -15,11 +15,13 @@ pub(crate) enum Action {
     MoveReplica,
     /// Stops a majority of one data shard's nodes.
     StopShard,
+    /// Creates one more namespace in a new data shard.
+    AddShard,
 }
 
 impl Action {
-    pub(crate) const ALL: [Self; 5] =
-        [Self::Recreate, Self::Raise, Self::Stall, Self::MoveReplica, Self::StopShard];
+    pub(crate) const ALL: [Self; 6] =
+        [Self::Recreate, Self::Raise, Self::Stall, Self::MoveReplica, Self::StopShard, Self::AddShard];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -28,6 +30,7 @@ impl Action {
             Self::Stall => "stall",
             Self::MoveReplica => "move-replica",
             Self::StopShard => "stop-shard",
+            Self::AddShard => "add-shard",
         }
     }
 
@@ -36,7 +39,7 @@ impl Action {
         match self {
             Self::Recreate | Self::Stall => layout.has_flows,
             Self::Raise => layout.has_flows && layout.partitions > 0,
-            Self::MoveReplica | Self::StopShard => layout.is_sharded(),
+            Self::MoveReplica | Self::StopShard | Self::AddShard => layout.is_sharded(),
         }
     }
 }

@@ -220,7 +220,7 @@ impl Plan {
         let mut drawn = Vec::new();
         for action in Action::ALL.into_iter().filter(|action| action.fits(&self.layout)) {
             let mut rng = Rng::new(self.seed, &format!("plan/actions/{}", action.name()));
-            let percent = if action == Action::StopShard { 25 } else { 60 };
+            let percent = if matches!(action, Action::StopShard | Action::AddShard) { 25 } else { 60 };
             if !(if profile.plain { profile.actions.contains(&action) } else { rng.percent(percent) }) {
                 continue;
             }

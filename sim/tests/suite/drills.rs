@@ -3,7 +3,7 @@
 
 use libtest_mimic::Trial;
 
-use crate::child::{sim, sim_ok, slow_test, test};
+use crate::child::{sim, sim_ok, slow_test, test, text};
 
 pub const DRILLS: [(&str, &[&str]); 23] = [
     ("neighbours", &["request-budget-shared"]),
@@ -63,7 +63,17 @@ pub fn tests() -> Vec<Trial> {
             catches(drill, bugs)
         }));
     }
+    tests.push(test("drills::deprecated_names_run_a_layout", deprecated_names_run_a_layout));
     tests
+}
+
+/// The planted bug ends each run early.
+fn deprecated_names_run_a_layout() {
+    for (name, layout) in [("shards", "layout=data-shards"), ("partitions", "layout=partitions")] {
+        let output = sim(&format!("drill {name} --seed 0 --plant nondeterministic-apply"));
+        assert!(matches!(output.status.code(), Some(10..=12)), "{}", text(&output));
+        assert!(text(&output).contains(layout), "{}", text(&output));
+    }
 }
 
 fn catches(drill: &str, bugs: &[&str]) {
