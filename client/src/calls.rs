@@ -131,6 +131,17 @@ impl Caller {
         decode(self.at_any(Some(node), Call::of(&request)).await?)
     }
 
+    /// Asks every known node once. Those that fail or are too slow are left out.
+    pub(crate) async fn read_everywhere<Q: Unary>(
+        &self,
+        patience: Duration,
+        request: Q,
+    ) -> Vec<(Address, Q::Answer)> {
+        let call = Call::of(&request);
+        let answers = self.router.call_each(patience.min(self.timeout), |channel| call.send(channel)).await;
+        answers.into_iter().filter_map(|(node, answer)| Some((node, decode(answer).ok()?))).collect()
+    }
+
     // Boxed here and below: a call is compiled once, and does not make every future that awaits one long.
     fn at_leader(&self, deadline: Instant, call: Call) -> BoxFuture<'_, Result<Bytes, Failed>> {
         self.with_patience(deadline, ATTEMPT_FIRST, call)

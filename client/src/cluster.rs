@@ -1,5 +1,7 @@
 //! Cluster administration: membership, status, recovery, backups and upgrades.
 
+use std::time::Duration;
+
 use quorate_proto::v1;
 use quorate_proto::v1::cluster_client::ClusterClient;
 
@@ -8,6 +10,9 @@ use crate::backup::Backup;
 use crate::calls::Caller;
 use crate::connect::{Address, MESSAGE_BYTES_MAX};
 use crate::error::Error;
+
+/// A replica first waits a second for the members that do not answer.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Inspects and manages cluster members. Any node serves status requests; the leader handles membership
 /// changes.
@@ -171,8 +176,21 @@ impl Cluster {
     /// [`Error::Refused`] with reason `PERMISSION_DENIED`; [`Error::NoLeader`] if no endpoint responds within
     /// the client's timeout.
     pub async fn survivors(&self) -> Result<Vec<Survivor>, Error> {
-        let seen = self.calls.read_anywhere(v1::RecoverRequest::default()).await?;
+        let (_, seen) = self.newest_view().await?;
         Ok(seen.members.into_iter().map(Survivor::from_wire).collect())
+    }
+
+    /// The survivors as the replica with the longest log sees them, and its address. A replica that lags may
+    /// not know the members that have the newest data.
+    async fn newest_view(&self) -> Result<(Option<Address>, v1::RecoverResponse), Error> {
+        // This call retries and reports errors.
+        let any = self.calls.read_anywhere(v1::RecoverRequest::default()).await?;
+        let each = self.calls.read_everywhere(SURVEY_TIMEOUT, v1::RecoverRequest::default()).await;
+        let newest = each.into_iter().max_by_key(|(_, view)| {
+            let own = view.members.iter().find(|member| member.id == view.member_id);
+            own.map(|member| (member.last_term, member.last_index))
+        });
+        Ok(newest.map_or((None, any), |(node, view)| (Some(node), view)))
     }
 
     /// Forces the named member to continue alone after the permanent loss of a majority of voters. Data held
@@ -185,7 +203,10 @@ impl Cluster {
     /// endpoint responds within the client's timeout.
     pub async fn recover(&self, name: &str) -> Result<(), Error> {
         let request = v1::RecoverRequest { name: name.to_owned() };
-        self.calls.read_anywhere(request).await.map(drop)
+        match self.newest_view().await? {
+            (Some(node), _) => self.calls.read_at(node, request).await.map(drop),
+            (None, _) => self.calls.read_anywhere(request).await.map(drop),
+        }
     }
 
     /// Starts a backup of everything acknowledged before the call. `bytes_per_second` limits the transfer

@@ -92,8 +92,11 @@ impl Router {
     {
         let (mut backoff, mut maybe_applied) = (None, false);
         loop {
-            let failed = match self.calling().call(deadline, patience, &attempt).await {
-                Ok(led) => return Ok(led),
+            let failed = match self.current().call(deadline, patience, &attempt).await {
+                Ok(led) => {
+                    self.keep_learning();
+                    return Ok(led);
+                }
                 Err(failed) => failed,
             };
             maybe_applied |= failed.maybe_applied;
@@ -121,7 +124,16 @@ impl Router {
         F: Fn(Channel) -> Fut,
         Fut: Future<Output = Result<T, Status>>,
     {
-        self.calling().call_any(only, deadline, attempt).await
+        self.current().call_any(only, deadline, attempt).await.inspect(|_| self.keep_learning())
+    }
+
+    /// See [`ShardRouter::call_each`].
+    pub(crate) async fn call_each<T, F, Fut>(&self, patience: Duration, attempt: F) -> Vec<(Address, T)>
+    where
+        F: Fn(Channel) -> Fut,
+        Fut: Future<Output = Result<T, Status>>,
+    {
+        self.current().call_each(patience, attempt).await
     }
 
     /// See [`ShardRouter::lost`].
@@ -144,12 +156,11 @@ impl Router {
         self.current().no_leader(started)
     }
 
-    /// The router for a call. New routers take their addresses from the first, so that one learns too.
-    fn calling(&self) -> Arc<ShardRouter> {
-        let router = self.current();
+    /// Only after a success, or a wrong password would be tried forever. New routers take their addresses from
+    /// the first, so that one learns too.
+    fn keep_learning(&self) {
         self.shared.first.keep_learning();
-        router.keep_learning();
-        router
+        self.current().keep_learning();
     }
 
     fn current(&self) -> Arc<ShardRouter> {

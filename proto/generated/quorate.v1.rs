@@ -3318,6 +3318,10 @@ pub struct RepartitionRequest {
     /// stored messages and local KV keys stay.
     #[prost(bool, tag = "4")]
     pub remap_keys: bool,
+    /// The caller has seen a lower number. If the queue already has the new one,
+    /// this is a retry, and does not give it the namespace's local keys.
+    #[prost(bool, tag = "5")]
+    pub is_raise: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RepartitionResponse {}
@@ -10780,6 +10784,9 @@ pub struct ShardInfo {
     /// Why a replica that has to move cannot; empty if nothing is in the way.
     #[prost(string, tag = "11")]
     pub blocked: ::prost::alloc::string::String,
+    /// The reachable nodes that have a replica, also one that was replaced.
+    #[prost(string, repeated, tag = "12")]
+    pub replicas: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PlannedMove {
@@ -11020,6 +11027,10 @@ pub struct RecoverRequest {
 pub struct RecoverResponse {
     #[prost(message, repeated, tag = "1")]
     pub members: ::prost::alloc::vec::Vec<Survivor>,
+    /// The member that answered. One whose log lags may not know all members, so
+    /// ask each, and use the one with the longest log.
+    #[prost(uint64, tag = "2")]
+    pub member_id: u64,
 }
 /// A member's status as a candidate for disaster recovery.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

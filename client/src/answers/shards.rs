@@ -70,6 +70,8 @@ pub struct ShardInfo {
     pub tolerance: i32,
     /// Why a replica that has to move cannot.
     pub blocked: Option<String>,
+    /// The reachable nodes that have a replica, also one that was replaced.
+    pub replicas: Vec<String>,
 }
 
 /// A step of balancing in a [`Layout`].
@@ -110,6 +112,7 @@ impl Layout {
             reachable,
         };
         let shard = |it: v1::ShardInfo| ShardInfo {
+            replicas: it.replicas,
             id: it.id,
             active: it.active,
             nodes: it.nodes,

@@ -79,8 +79,10 @@ impl Queues {
         shards: u32,
         remap_keys: bool,
     ) -> Result<(), Error> {
-        let (namespace, name) = (self.calls.namespace(), name.to_owned());
-        let request = v1::RepartitionRequest { namespace, name, partitions, remap_keys };
+        let is_raise = remap_keys && self.partitions(name).await? < partitions;
+        let namespace = self.calls.namespace();
+        let request =
+            v1::RepartitionRequest { namespace, name: name.into(), partitions, remap_keys, is_raise };
         self.with_partitions(request, partitions, shards).await.map(drop)
     }
 

@@ -298,6 +298,22 @@ impl ShardRouter {
         }
     }
 
+    /// Calls every known node once, and returns the successful answers.
+    pub(crate) async fn call_each<T, F, Fut>(&self, patience: Duration, attempt: F) -> Vec<(Address, T)>
+    where
+        F: Fn(Channel) -> Fut,
+        Fut: Future<Output = Result<T, Status>>,
+    {
+        let addresses = self.known.lock().addresses.clone();
+        let mut calls = Vec::new();
+        for address in addresses {
+            let Ok((channel, _)) = self.channel(&address) else { continue };
+            let call = timeout(patience, attempt(channel));
+            calls.push(async move { Some((address, call.await.ok()?.ok()?)) });
+        }
+        futures::future::join_all(calls).await.into_iter().flatten().collect()
+    }
+
     /// Notes that a stream to `leader` ended, and where it said the leader is now.
     pub(crate) fn lost(&self, leader: &Leader, now_at: Option<Address>, answer: String) {
         self.left(&leader.address, now_at, answer);

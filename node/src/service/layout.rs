@@ -43,6 +43,8 @@ pub struct ShardInfo {
     pub tolerance: i32,
     /// Why a replica that has to move cannot; empty if nothing is in the way.
     pub blocked: String,
+    /// The reachable nodes that have a replica, also one that was replaced.
+    pub replicas: Vec<String>,
 }
 
 impl Service {
@@ -165,8 +167,10 @@ fn condition(entry: &ShardEntry, accounts: &[NodeStatus]) -> ShardInfo {
             (answering, voters.max(answering))
         }
     };
+    let has_replica = |node: &&NodeStatus| node.replicas.iter().flatten().any(|it| it.shard == entry.id);
     ShardInfo {
         entry: entry.clone(),
+        replicas: accounts.iter().filter(has_replica).map(|node| node.name.clone()).collect(),
         leader: leader.map(|(node, _)| node.name.clone()).unwrap_or_default(),
         namespaces: Vec::new(),
         lag_entries: leader

@@ -49,6 +49,14 @@ impl Service {
         Ok(join_all(asked).await)
     }
 
+    /// This node's id in the context's shard.
+    ///
+    /// # Errors
+    /// See [`LeadError`].
+    pub fn replica_id(&self, context: &Context) -> Result<u64, LeadError> {
+        Ok(self.shard(context)?.replica.me().node_id)
+    }
+
     /// Has the member of this name go on alone, with the log that it has. What the others had beyond that is
     /// lost. Returns before it does.
     ///

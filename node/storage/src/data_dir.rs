@@ -229,6 +229,11 @@ impl DataDir {
         self.0.path.join(LOG)
     }
 
+    /// The data shard whose replica a directory is, whatever its name.
+    pub fn data_shard_at(path: &Path) -> Option<u32> {
+        names(path).ok()?.iter().filter_map(|name| state_of(name)).map(|(shard, _)| shard).find(|id| *id != 0)
+    }
+
     /// Where the state of a shard is in this generation: each snapshot that is installed makes a new one,
     /// beside the one before.
     pub(crate) fn state_path(&self, shard: u32, generation: u64) -> PathBuf {

@@ -74,8 +74,69 @@ fn replica_that_a_recovery_left_out_is_set_aside_with_its_later_messages() {
     cluster.restart(4);
     let aside = cluster.nodes()[4].data_dir.join("shards/1.aside-1");
     until("the replica is set aside", s(60), || aside.exists().then_some(()));
-    let inspect = format!("inspect {} --shard 1 --namespace shop --queue q", aside.display());
-    assert!(run(&cluster, &inspect).ok().stdout.contains("late"));
+    for flag in ["", " --shard 1"] {
+        let inspect = format!("inspect {}{flag} --namespace shop --queue q", aside.display());
+        assert!(run(&cluster, &inspect).ok().stdout.contains("late"));
+    }
+}
+
+#[test]
+fn replaced_replica_that_is_the_last_one_is_recovered() {
+    let mut cluster = start(3, &[]);
+    pin(&cluster, place(&cluster, "shop"), [3, 4, 5]);
+    run(&cluster, "publish q last --namespace shop").ok();
+    let leads = || run(&cluster, "cluster transfer-leader n4 --shard 1").code == 0;
+    until("n4 has the message", s(60), || leads().then_some(()));
+    cluster.kill(3);
+    until("a new leader", s(60), || shards(&cluster)[1]["leader"].is_string().then_some(()));
+    super::move_to(&cluster, 1, [2, 4, 5]);
+    [2, 4, 5].into_iter().for_each(|index| wipe(&mut cluster, index));
+    cluster.restart(3);
+    let plan = recover(&cluster, " --shard 1");
+    assert!(plan.contains("quorate shard refound 1 --on n4"), "{plan}");
+    run(&cluster, "shard refound 1 --on n1").fails(1, &["n4", "former replica"]);
+    run(&cluster, "shard refound 1 --on n4").ok();
+    assert_eq!(first_body(&cluster, "shop"), "last\n");
+}
+
+#[test]
+fn waiting_for_balance_includes_missing_replicas_while_it_is_paused() {
+    let mut cluster = Cluster::start(1, &[]);
+    for name in ["a", "b", "c"] {
+        place(&cluster, name);
+    }
+    run(&cluster, "cluster rebalance --pause").ok();
+    (0..2).for_each(|_| drop(add(&mut cluster, &[])));
+    let has_all_nodes = || shards(&cluster)[0]["nodes"].as_array().is_some_and(|nodes| nodes.len() == 3);
+    until("the new nodes", s(60), || has_all_nodes().then_some(()));
+    let result = run(&cluster, "cluster rebalance --wait -o json").ok().json();
+    let planned = result["planned"].as_array().expect("a list");
+    assert!(planned.iter().all(|step| step["leadership"] == true), "{result}");
+}
+
+#[test]
+fn lagging_survivor_does_not_hide_a_newer_member_from_a_recovery() {
+    let mut cluster = Cluster::start(3, &[]);
+    cluster.converge();
+    cluster.kill(0);
+    (0..2).for_each(|_| drop(add(&mut cluster, &[])));
+    run(&cluster, "queue create q").ok();
+    // With n1 and n2 down, the message is on all the others.
+    until("five voters", s(60), || (shards(&cluster)[0]["tolerance"] == 1).then_some(()));
+    wipe(&mut cluster, 1);
+    run(&cluster, "publish q late").ok();
+    [2, 3].into_iter().for_each(|index| wipe(&mut cluster, index));
+    // If n5 was the leader, it would bring n1 up to date.
+    cluster.kill(4);
+    [4, 0].into_iter().for_each(|index| cluster.node(index).start());
+    for index in [0, 4] {
+        let plan = format!("cluster recover plan --endpoint http://{}", cluster.nodes()[index].client_addr);
+        assert!(run(&cluster, &plan).ok().stdout.contains(&format!("apply n{}", index + 1)));
+    }
+
+    run(&cluster, "cluster recover apply n1").fails(1, &["shorter log than n5"]);
+    recover(&cluster, "");
+    assert_eq!(first_body(&cluster, "default"), "late\n");
 }
 
 #[test]

@@ -24,7 +24,7 @@ pub(crate) struct Args {
     /// Only list the moves, which is the default.
     #[arg(long, group = "mode")]
     dry_run: bool,
-    /// Wait until no move is under way or, unless balancing is paused, planned.
+    /// Wait until no move is under way or planned. While balancing is paused, only repairs count as planned.
     #[arg(long, group = "mode")]
     wait: bool,
     /// Start no further moves for balance. Those under way are completed.
@@ -50,9 +50,16 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     if args.wait {
         // An election hides a shard from the plan for a moment.
         let is_calm = |now: &Layout| now.shards.iter().all(|it| !it.is_moving() && it.leader.is_some());
-        layout = wait(&cluster, |now| (now.paused || now.planned.is_empty()) && is_calm(now)).await?;
+        layout =
+            wait(&cluster, |now| !now.planned.iter().any(|it| will_run(now, it)) && is_calm(now)).await?;
     }
     print(&layout, args.options.output)
+}
+
+/// Missing replicas are added, and leaving nodes vacated, also while balancing is paused.
+fn will_run(layout: &Layout, planned: &PlannedMove) -> bool {
+    let is_leaving = |name: &String| layout.nodes.iter().any(|node| node.name == *name && node.leaving);
+    !layout.paused || !planned.leadership && planned.from.as_ref().is_none_or(is_leaving)
 }
 
 fn print(layout: &Layout, format: Format) -> Result<(), Failure> {

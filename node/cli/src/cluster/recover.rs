@@ -78,7 +78,11 @@ async fn reach(id: u32, options: &Options) -> Result<(Cluster, Layout), Failure>
     let Some(shard) = layout.shards.iter().find(|it| it.id == id && layout.shards.len() > 1) else {
         return Ok((client.cluster().shard(id), layout));
     };
-    let hosts = layout.nodes.iter().filter(|node| node.reachable && shard.uses(&node.name));
+    // An older server does not list replicas.
+    let are_listed = layout.shards.iter().any(|it| !it.replicas.is_empty());
+    let has_replica =
+        |name: &String| if are_listed { shard.replicas.contains(name) } else { shard.uses(name) };
+    let hosts = layout.nodes.iter().filter(|node| node.reachable && has_replica(&node.name));
     let hosts: Vec<&str> = hosts.map(|node| node.client_addr.as_str()).collect();
     if hosts.is_empty() {
         let what = format!("no replica of shard {id} is reachable: it is on {}", shard.nodes.join(", "));
@@ -88,7 +92,8 @@ async fn reach(id: u32, options: &Options) -> Result<(Cluster, Layout), Failure>
             format!("quorate cluster restore --shard {id}")
         };
         let action = format!(
-            "start one of these nodes with its data. Only if all their disks are lost, see `{restore}`"
+            "start one of these nodes with its data; if it has a new directory, copy its former `shards/{id}` \
+             there. Only if all their disks are lost, see `{restore}`"
         );
         return Err(Failure { code: 4, retry: true, ..Failure::new(what, action) });
     }
@@ -106,6 +111,18 @@ fn consequences(survivors: &[Survivor], chosen: &str, id: u32, layout: &Layout) 
             "The other survivors ({others}) set their replicas of shard {id} aside and rejoin by themselves. They \
              keep their other shards: do not empty their directories"
         ));
+    }
+    if id != 0 && layout.shards.iter().any(|it| it.id == id && !it.uses(chosen)) {
+        lines.push(format!(
+            "The replica of {chosen} had been replaced: afterwards, run `quorate shard refound {id} --on {chosen}`"
+        ));
+    }
+    if id == 0 {
+        lines.push(
+            "First start all other nodes that have their data, also data nodes: data shards that no running node \
+             knows of are set aside"
+                .into(),
+        );
     }
     let data_shards = || layout.shards.iter().filter(|it| id == 0 && it.id != 0);
     for shard in data_shards().filter(|it| it.tolerance < 0) {

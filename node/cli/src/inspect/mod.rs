@@ -53,8 +53,9 @@ pub(super) struct Args {
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     partition::check_namespace(&args.namespace)?;
-    let node = stopped::open(&args.dir, args.shard).await?;
-    if let Some(what) = DataDir::damage(&stopped::replica_path(&args.dir, args.shard)) {
+    let shard = DataDir::data_shard_at(&args.dir).filter(|_| args.shard == 0).unwrap_or(args.shard);
+    let node = stopped::open(&args.dir, shard).await?;
+    if let Some(what) = DataDir::damage(&stopped::replica_path(&args.dir, shard)) {
         warn(&format!("the node detected corruption: {what}"));
     }
     let caught_up = node.catch_up();

@@ -212,8 +212,9 @@ fn wrong(e: settings::Error) -> Failure {
 }
 
 /// Follows advice that takes a directory out of service.
-const KEEP: &str = "Keep the old directory until `quorate cluster status` shows all voters of every shard: it may \
-                    hold the last copy of messages";
+const KEEP: &str = "Keep the old directory: it may hold the last copy of messages, unless `quorate cluster status` \
+                    shows all voters of every shard and none was recovered or restored since. `quorate inspect` \
+                    can extract them";
 
 /// What to do with a node that was removed.
 fn after_removal(config: &Config) -> String {

@@ -91,23 +91,24 @@ async fn list_shards(caller: Caller) -> Result<Response> {
         leaving: is_leaving,
         reachable,
     };
-    let shard = |ShardInfo { entry, leader, namespaces, lag_entries, state_bytes, tolerance, blocked }| {
-        let ShardEntry { id, is_active: active, nodes, from, to, .. } = entry;
-        let [leader, from, to, blocked] = [leader, from, to, blocked].map(unless_default);
-        Shard {
-            id,
-            active,
-            nodes,
-            leader,
-            namespaces,
-            from,
-            to,
-            lag_entries,
-            state_bytes,
-            tolerance,
-            blocked,
-        }
-    };
+    let shard =
+        |ShardInfo { entry, leader, namespaces, lag_entries, state_bytes, tolerance, blocked, .. }| {
+            let ShardEntry { id, is_active: active, nodes, from, to, .. } = entry;
+            let [leader, from, to, blocked] = [leader, from, to, blocked].map(unless_default);
+            Shard {
+                id,
+                active,
+                nodes,
+                leader,
+                namespaces,
+                from,
+                to,
+                lag_entries,
+                state_bytes,
+                tolerance,
+                blocked,
+            }
+        };
     let step = |Move { shard, from, to, is_leadership }| PlannedMove {
         shard,
         from: unless_default(from),

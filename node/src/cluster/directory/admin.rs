@@ -91,7 +91,7 @@ impl Directory {
     /// Lets a node found a new Raft group for a shard that has lost all its replicas.
     pub async fn refound(&self, id: ShardId, name: &str) -> Result<(), CatalogueError> {
         // Reports would not do: a new leader has none.
-        let alive = match self.replica(id) {
+        let alive = match self.replica(id).filter(|_| self.is_wanted(id)) {
             Some(_) => Some(self.me()?.name.clone()),
             None => self.ask_hosts(id).await.map(|host| host.name),
         };
@@ -110,6 +110,16 @@ impl Directory {
             if let Some(other) = names.iter().find(is_restored).filter(|_| !is_restored(&&name.to_owned())) {
                 let problem =
                     format!("has a restored copy of shard {id}, and on {name} the shard would be empty");
+                return Err(CatalogueError::unfit(other, problem));
+            }
+            let was_replaced =
+                |node: &&String| !entry.wants(node) && self.groups_of(node, id).contains(&entry.cluster_id);
+            if let Some(other) =
+                names.iter().find(was_replaced).filter(|_| self.groups_of(name, id).is_empty())
+            {
+                let problem = format!(
+                    "still has a former replica of shard {id}; see `quorate cluster recover plan --shard {id}`"
+                );
                 return Err(CatalogueError::unfit(other, problem));
             }
             *entry = ShardEntry { id, nodes: vec![name.into()], was_lost: true, ..ShardEntry::default() };

@@ -106,12 +106,13 @@ impl Cluster for Api {
         let who = credentials(&request);
         let context = self.admit_to_shard(&who).await?;
         let survivors = self.0.survivors(&context).await.map_err(Failure::from)?;
+        let member_id = self.0.replica_id(&context).map_err(Failure::from)?;
         let v1::RecoverRequest { name } = request.into_inner();
         if !name.is_empty() {
             self.0.recover(&context, &name).await.map_err(Failure::from)?;
         }
         let members = survivors.into_iter().map(survivor_out).collect();
-        self.long(&context, v1::RecoverResponse { members })
+        self.long(&context, v1::RecoverResponse { members, member_id })
     }
 
     async fn backup(

@@ -10,22 +10,24 @@ pub(super) fn overview_out(Overview { nodes, shards, is_paused, planned }: Overv
         let NodeEntry { name, client_addr, zone, is_data_node: data_node, is_leaving: leaving, .. } = entry;
         v1::NodeInfo { name, client_addr, zone, data_node, leaving, reachable }
     };
-    let shard = |ShardInfo { entry, leader, namespaces, lag_entries, state_bytes, tolerance, blocked }| {
-        let ShardEntry { id, is_active: active, nodes, from, to, .. } = entry;
-        v1::ShardInfo {
-            id,
-            active,
-            nodes,
-            leader,
-            namespaces,
-            from,
-            to,
-            lag_entries,
-            state_bytes,
-            tolerance,
-            blocked,
-        }
-    };
+    let shard =
+        |ShardInfo { entry, leader, namespaces, lag_entries, state_bytes, tolerance, blocked, replicas }| {
+            let ShardEntry { id, is_active: active, nodes, from, to, .. } = entry;
+            v1::ShardInfo {
+                id,
+                active,
+                nodes,
+                leader,
+                namespaces,
+                from,
+                to,
+                lag_entries,
+                state_bytes,
+                tolerance,
+                blocked,
+                replicas,
+            }
+        };
     let step =
         |Move { shard, from, to, is_leadership: leadership }| v1::PlannedMove { shard, from, to, leadership };
     v1::ShardsResponse {

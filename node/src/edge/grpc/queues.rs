@@ -108,9 +108,14 @@ impl Queues for Api {
         request: Request<v1::RepartitionRequest>,
     ) -> Result<Response<v1::RepartitionResponse>, Status> {
         let who = credentials(&request);
-        let v1::RepartitionRequest { namespace, name, partitions, remap_keys } = request.into_inner();
+        let v1::RepartitionRequest { namespace, name, partitions, remap_keys, is_raise } =
+            request.into_inner();
         let context = self.admit(&who, namespace).await?;
-        self.0.repartition(&context, name, partitions, remap_keys).await.map_err(Failure::from)?;
+        let done = match remap_keys && is_raise {
+            true => self.0.raise_partitions(&context, name, partitions).await,
+            false => self.0.repartition(&context, name, partitions, remap_keys).await,
+        };
+        done.map_err(Failure::from)?;
         Ok(Response::new(v1::RepartitionResponse {}))
     }
 
