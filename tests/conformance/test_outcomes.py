@@ -71,7 +71,7 @@ def test_an_incomplete_fan_in_times_out_once(layout: Layout, client: Driver) -> 
     ready.has(published=0)
 
 
-@everywhere(quota=Needs("commit", "finish"))
+@everywhere(quota=Needs("commit"))
 def test_a_complete_fan_in_ends_its_timeout(layout: Layout, client: Driver) -> None:
     parts, ready, failed = layout.spread(), layout.spread(), layout.spread()
     keys, host = layout.keys, layout.keys[1]
@@ -84,3 +84,15 @@ def test_a_complete_fan_in_ends_its_timeout(layout: Layout, client: Driver) -> N
     client.consumer(ready)
     assert pick(client.next(), "value", "timed_out") == (host, False)
     failed.has(length=0)
+
+
+@everywhere(quota=Needs("commit"))
+def test_a_deleted_name_waits_again_beside_its_unfinished_message(layout: Layout, client: Driver) -> None:
+    decisions = layout.spread(max_length=5)
+    name = decisions.name
+    for card in ("declined", "good"):
+        client.commit(wait_for_event(name, HOUR_MS, decisions, "order", layout.keys[1]))
+        assert outcome(client, signal(name, card)) == "delivered"
+        client.commit({"op": "delete", "key": f"event/{name}"})
+    client.consumer(decisions)
+    assert [client.settle(client.next())["event"] for _ in range(2)] == ["declined", "good"]

@@ -127,3 +127,18 @@ def test_a_job_without_a_lease_commits_after_its_handler_has_returned(client, qu
         first, _ = jobs.get(timeout=PATIENCE), jobs.get(timeout=PATIENCE)
         first.transaction().publish(queue, 1).commit()
     assert queue.stats().length == 1
+
+
+def test_a_handler_that_has_acknowledged_its_job_commits_after_the_lease_would_have_ended(client, queue):
+    source = client.queue("source")
+    source.create(lease=1)
+    source.publish(1)
+
+    @source.worker()
+    def handle(job):
+        job.transaction().ack(job).commit()
+        until(lambda: job.cancelled)
+        job.transaction().publish(queue, 1).commit()
+
+    with handle:
+        until(lambda: queue.stats().length == 1)

@@ -37,8 +37,16 @@ struct Jobs {
     cancelled: Vec<u64>,
     /// The last job had no lease.
     is_auto_ack: bool,
-    /// The jobs of cancelled handlers that still run, and since when. The worker holds their keys meanwhile.
-    ending: BTreeMap<u64, (Vec<Job<Bytes>>, Instant)>,
+    ending: BTreeMap<u64, Ending>,
+}
+
+/// A cancelled handler that still runs.
+struct Ending {
+    /// The worker holds their keys for as long as they exist.
+    _jobs: Vec<Job<Bytes>>,
+    since: Instant,
+    /// Its leases ended because it acknowledged them itself.
+    has_acked: bool,
 }
 
 /// Tells the host if the worker drops a handler: its lease is lost, or its time is up.
@@ -50,8 +58,9 @@ impl Drop for Running {
         if let Some((batch, _)) = jobs.running.remove(&self.1)
             && self.1 <= jobs.taken
         {
-            jobs.ending.retain(|_, (_, since)| since.elapsed() < self.0.ending_kept);
-            jobs.ending.insert(self.1, (batch, Instant::now()));
+            jobs.ending.retain(|_, ending| ending.since.elapsed() < self.0.ending_kept);
+            let has_acked = batch.iter().all(|job| job.is_committed());
+            jobs.ending.insert(self.1, Ending { _jobs: batch, since: Instant::now(), has_acked });
             jobs.cancelled.push(self.1);
             self.0.changed.notify_one();
         }
@@ -70,8 +79,7 @@ impl Open {
         if let Some((batch, _)) = jobs.running.get(&number) {
             return Some(batch.clone());
         }
-        let has_acked =
-            jobs.ending.get(&number).is_some_and(|(batch, _)| batch.iter().all(|job| job.is_committed()));
+        let has_acked = jobs.ending.get(&number).is_some_and(|ending| ending.has_acked);
         (has_acked || jobs.is_auto_ack).then(Vec::new)
     }
 

@@ -19,7 +19,7 @@ use crate::service::served::Served;
 use crate::service::transactions::Transaction;
 
 /// A message that partition 0 cannot pass on does not mark its outbox as blocked.
-const EARLIER_WAIT: Duration = Duration::from_secs(1);
+const STUCK_AFTER: Duration = Duration::from_secs(2);
 /// Short, because the other transactions on the same stream wait too.
 const JOIN_WAIT: Duration = Duration::from_millis(50);
 
@@ -28,20 +28,26 @@ impl Served {
     pub(super) async fn await_earlier(&self, joins: &Outbound, numbers: Range<u64>) {
         let namespace = bind(&joins.namespace, joins.source);
         let mut changes = self.shard.hub.transit_changes();
-        let deadline = Instant::now() + EARLIER_WAIT;
-        while self.is_sending(&namespace, &numbers) && Instant::now() < deadline {
+        let mut left = self.unsent(&namespace, &numbers);
+        let mut moved_at = Instant::now();
+        while !left.is_empty() && moved_at.elapsed() < STUCK_AFTER {
             // An outbox becomes blocked without a change of the state.
             drop(timeout(RETRY_MIN, changes.changed()).await);
+            if std::mem::replace(&mut left, self.unsent(&namespace, &numbers)) != left {
+                moved_at = Instant::now();
+            }
         }
     }
 
-    fn is_sending(&self, namespace: &str, numbers: &Range<u64>) -> bool {
+    fn unsent(&self, namespace: &str, numbers: &Range<u64>) -> Vec<u64> {
         let state = self.shard.state().read();
-        read::outboxes(&state, Some(namespace)).unwrap_or_default().into_iter().any(|outbox| {
+        let mut outboxes = read::outboxes(&state, Some(namespace)).unwrap_or_default();
+        outboxes.retain(|outbox| {
             matches!(outbox.cargo, Cargo::Placed | Cargo::Unplaced)
-                && read::parcel_numbers(&state, &outbox.key, numbers.clone()).is_ok_and(|all| !all.is_empty())
-                && !self.relays.blocked.lock().contains_key(&(outbox.key, outbox.target))
-        })
+                && !self.relays.blocked.lock().contains_key(&(outbox.key.clone(), outbox.target))
+        });
+        let each = |outbox: &Outbound| read::parcel_numbers(&state, &outbox.key, numbers.clone());
+        outboxes.iter().flat_map(each).flatten().collect()
     }
 
     /// Waits for the relayed steps that a transaction's messages would overtake. If they take long, the
