@@ -96,14 +96,21 @@ impl Ask {
         }
     }
 
-    /// Marks the directory if the member at `addr` has gone through a recovery that this one has not.
+    /// Marks the directory if a recovery may have separated it from the member at `addr`.
     async fn mark_if_left_out(&self, parts: &Parts, addr: &str, account: &NodeStatus) -> Result<(), String> {
         let me = &parts.me;
         let own = parts.replica.status().map_err(|e| e.to_string())?;
         let all = fetch_status(&parts.transport, me, (account.node_id, addr), peers::HELLO_TIMEOUT).await?;
         let other = all.iter().find(|it| it.shard == me.shard).ok_or("it no longer has the replica")?;
         if other.data_loss_epoch <= own.data_loss_epoch {
-            return Ok(());
+            // A recovery that the other lacks, or one on each side, leaves data that only this side has.
+            let members = parts.replica.membership().members;
+            let is_fellow =
+                members.iter().any(|member| member.peer.incarnation[..] == account.incarnation[..]);
+            if own.data_loss_epoch == 0 || own.data_loss_epoch == other.data_loss_epoch && is_fellow {
+                return Ok(());
+            }
+            return left_out::mark(&parts.path, &[]).map_err(|e| e.to_string());
         }
         // A learner that has not caught up lacks earlier recoveries, so an operator may have removed it.
         let has_caught_up = own.applied >= me.joined_at;

@@ -81,6 +81,24 @@ fn replica_that_a_recovery_left_out_is_set_aside_with_its_later_messages() {
 }
 
 #[test]
+fn recovered_replica_is_set_aside_if_the_former_majority_has_replaced_it() {
+    let mut cluster = start(3, &[]);
+    pin(&cluster, place(&cluster, "shop"), [3, 4, 5]);
+    [4, 5].into_iter().for_each(|index| cluster.kill(index));
+    recover(&cluster, " --shard 1");
+    run(&cluster, "queue create late --namespace shop --timeout 60s").ok();
+    cluster.kill(3);
+    [4, 5].into_iter().for_each(|index| cluster.node(index).start());
+    run(&cluster, "publish q x --namespace shop --timeout 60s").ok();
+    super::move_to(&cluster, 1, [2, 4, 5]);
+
+    cluster.restart(3);
+    let aside = cluster.nodes()[3].data_dir.join("shards/1.aside-1");
+    until("the replica is set aside", s(60), || aside.exists().then_some(()));
+    assert!(run(&cluster, &format!("inspect {}", aside.display())).ok().stdout.contains("late"));
+}
+
+#[test]
 fn replaced_replica_that_is_the_last_one_is_recovered() {
     let mut cluster = start(3, &[]);
     pin(&cluster, place(&cluster, "shop"), [3, 4, 5]);
@@ -92,10 +110,11 @@ fn replaced_replica_that_is_the_last_one_is_recovered() {
     super::move_to(&cluster, 1, [2, 4, 5]);
     [2, 4, 5].into_iter().for_each(|index| wipe(&mut cluster, index));
     cluster.restart(3);
-    let plan = recover(&cluster, " --shard 1");
-    assert!(plan.contains("quorate shard refound 1 --on n4"), "{plan}");
+    until("its report", s(60), || (cluster.nodes()[3].get("/readyz").0 == 200).then_some(()));
     run(&cluster, "shard refound 1 --on n1").fails(1, &["n4", "former replica"]);
-    run(&cluster, "shard refound 1 --on n4").ok();
+    let plan = recover(&cluster, " --shard 1");
+    assert!(plan.contains("n4 had been replaced"), "{plan}");
+    assert!(super::hosts(&cluster, 1).contains(&3));
     assert_eq!(first_body(&cluster, "shop"), "last\n");
 }
 

@@ -56,7 +56,7 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             plan(&cluster.survivors().await?, shard, &layout, options.output)
         }
         Cmd::Apply { name, shard, options } => {
-            reach(shard, &options).await?.0.recover(&name).await?;
+            apply(&name, shard, &options).await?;
             match options.output {
                 Format::Json => print_json(&json!({ "recovers": name })),
                 Format::Table => {
@@ -65,6 +65,25 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             }
         }
     }
+}
+
+async fn apply(name: &str, shard: u32, options: &Options) -> Result<(), Failure> {
+    let (cluster, layout) = reach(shard, options).await?;
+    if shard == 0 || layout.shards.iter().all(|it| it.id != shard || it.uses(name)) {
+        return Ok(cluster.recover(name).await?);
+    }
+    // A replaced replica must enter the catalogue at once, or its successors could serve beside it.
+    if layout.shards[0].tolerance < 0 {
+        return Err(Failure::new(
+            "shard 0 has no quorum",
+            "recover it first: `quorate cluster recover plan`",
+        ));
+    }
+    cluster.recover(name).await?;
+    options.client()?.cluster().refound_shard(shard, name).await.map_err(|error| Failure {
+        action: format!("before you start another node, run `quorate shard refound {shard} --on {name}`"),
+        ..error.into()
+    })
 }
 
 /// Only a node with a replica can answer for a shard, and the endpoints need not include one.
@@ -114,7 +133,7 @@ fn consequences(survivors: &[Survivor], chosen: &str, id: u32, layout: &Layout) 
     }
     if id != 0 && layout.shards.iter().any(|it| it.id == id && !it.uses(chosen)) {
         lines.push(format!(
-            "The replica of {chosen} had been replaced: afterwards, run `quorate shard refound {id} --on {chosen}`"
+            "The replica of {chosen} had been replaced, so it may be much older than the lost ones"
         ));
     }
     if id == 0 {
