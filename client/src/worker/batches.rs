@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::{join_all, maybe_done, select_all};
+use futures::future::{maybe_done, select_all};
 use quorate_terms::limits::SETTLE_MESSAGES_MAX;
 use tokio::time::{Instant, MissedTickBehavior, timeout_at};
 use tracing::Instrument as _;
@@ -16,12 +16,12 @@ use super::handled::{Handled, is_nobodys_fault};
 use super::job::{Ending, Job};
 use super::rate_limit::RateLimiter;
 use super::reruns::{Races, Reruns};
-use super::run::{Run, await_cancelled};
-use super::stalls::Stalls;
+use super::run::{RENEWAL_MIN, Run, await_cancelled};
+use super::stalls::{Stalls, keeping};
 use super::timeout;
 use super::{Worker, attach};
 use crate::codec::Codec;
-use crate::consumer::{Delivery, Outcome};
+use crate::consumer::{Delivery, Outcome, ReceiveError};
 use crate::error::Error;
 use crate::transaction::Transaction;
 
@@ -134,8 +134,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
             }
             let work = self.work_on(batch, handler);
             tokio::pin!(work);
-            let mut renewal =
-                tokio::time::interval((self.consumer.lease() / 4).max(Duration::from_millis(10)));
+            let mut renewal = tokio::time::interval((self.consumer.lease() / 4).max(RENEWAL_MIN));
             renewal.set_missed_tick_behavior(MissedTickBehavior::Delay);
             loop {
                 tokio::select! {
@@ -152,6 +151,18 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         }
     }
 
+    /// Waits for the first message of a batch. Those of a stalled partition stay in the buffer meanwhile.
+    async fn first(&mut self) -> Option<Result<Delivery<T>, ReceiveError>> {
+        while !self.background.is_empty() {
+            self.consumer.extend_untaken();
+            let renewal = Instant::now() + (self.consumer.lease() / 4).max(RENEWAL_MIN);
+            if let Ok(next) = timeout_at(renewal, self.consumer.next()).await {
+                return next;
+            }
+        }
+        self.consumer.next().await
+    }
+
     /// Waits for a message, and no longer than `linger` for those that come after it.
     async fn gather(
         &mut self,
@@ -162,7 +173,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         let (mut until, mut partition) = (None, 0);
         while batch.len() < size {
             let next = match until {
-                None => self.consumer.next().await,
+                None => self.first().await,
                 Some(until) => match timeout_at(until, self.consumer.next_in(partition)).await {
                     Ok(next) => next,
                     Err(_) => return Ok(()),
@@ -280,19 +291,6 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
             Ok(Handled::Fail(why) | Handled::Again(why)) => Some(why),
             Err(panic) => Some(panicked(&*panic)),
         }
-    }
-}
-
-/// Renews the leases of waiting messages during `work`.
-async fn keeping<T, R>(waiting: &[Arc<Delivery<T>>], work: impl Future<Output = R>) -> R {
-    let renew = async {
-        join_all(waiting.iter().map(|delivery| delivery.while_held(pending::<()>()))).await;
-        pending().await
-    };
-    tokio::select! {
-        biased;
-        done = work => done,
-        never = renew => never,
     }
 }
 

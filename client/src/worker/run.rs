@@ -30,7 +30,7 @@ use crate::trace::TraceContext;
 /// Failures of settles are looked for this often.
 const FAILURES: Duration = Duration::from_secs(1);
 /// Leases of what waits for a handler are looked at no more often than this.
-const RENEWAL_MIN: Duration = Duration::from_millis(10);
+pub(super) const RENEWAL_MIN: Duration = Duration::from_millis(10);
 
 /// The next message, when another handler may begin.
 async fn paced<T, C: Codec<T>>(
