@@ -156,8 +156,8 @@ impl Router {
         self.current().no_leader(started)
     }
 
-    /// Only after a success, or a wrong password would be tried forever. New routers take their addresses from
-    /// the first, so that one learns too.
+    /// Only after a success, or a wrong password would be tried forever. New routers take their addresses
+    /// from the first, so that one learns too.
     fn keep_learning(&self) {
         self.shared.first.keep_learning();
         self.current().keep_learning();

@@ -306,10 +306,10 @@ fn relays_fan_ins_and_events_of_format_version_6_finish_after_an_upgrade_under_l
 #[test]
 #[ignore = "full tier: builds a release"]
 fn signal_fails_while_the_shard_of_a_waiter_of_format_version_6_is_down() {
-    use crate::shards::{hosts, joins, run};
+    use crate::shards::{add, joins, move_to, run};
 
     let old = released("63de46c");
-    let mut cluster = Cluster::prepare(3, &["--replicas", "1"]);
+    let mut cluster = Cluster::prepare(3, &["--voters-max", "3"]);
     (0..3).for_each(|node| cluster.node(node).set_program(&[&old]));
     cluster.start_all();
     let runtime = crate::harness::runtime();
@@ -326,10 +326,11 @@ fn signal_fails_while_the_shard_of_a_waiter_of_format_version_6_is_down() {
     run(&cluster, "cluster upgrade finalize").ok();
     until_state(&cluster, "done");
 
-    let host = hosts(&cluster, 1)[0];
-    cluster.kill(host);
+    (0..2).for_each(|_| drop(add(&mut cluster, &[])));
+    move_to(&cluster, 1, [0, 3, 4]);
+    [3, 4].into_iter().for_each(|node| cluster.kill(node));
     run(&cluster, "signal paid-1 --timeout 5s").fails(4, &["shard 1"]);
-    cluster.restart(host);
+    cluster.restart(3);
     run(&cluster, "signal paid-1 --timeout 60s").ok();
     assert_eq!(runtime.block_on(joins::continued(&client, 1)), [1]);
 }

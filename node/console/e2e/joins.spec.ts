@@ -104,9 +104,10 @@ test('partitions, a rejected step and Russian', async ({ page, api, cluster, ope
     await field(dialog(page), label).fill(value);
   await field(dialog(page), 'Name').press('Enter');
   await expect(bar(page)).toBeVisible();
-  await api.call('PUT', 'queues/orders', { retain: { count: 100 } }, { 'If-Match': '*' });
   const next = { queue: 'orders', body: 'order-7', key: 'ann' };
   await cluster.commit(`${api.namespace}@0`, wait('approved', DAY, next));
+  // Only now, because with retention the waiter would have no timer for the search to find.
+  await api.call('PUT', 'queues/orders', { retain: { count: 100 } }, { 'If-Match': '*' });
   // Each step fits while the name is new, so the second is rejected only after the commit.
   await cluster.commit(`${api.namespace}@1`, child('order-7', 0, 3, next), child('order-7', 1, 4, next));
   await expect(bar(page)).toContainText(/1 step .* was rejected.*fan-in\/order-7.*another number of children/s);

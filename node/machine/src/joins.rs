@@ -7,22 +7,58 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use quorate_terms::joins::{EVENT_HEADER, EVENT_PREFIX, STEP_FIELD, TIMEOUT_HEADER};
+use quorate_terms::joins::{
+    EVENT_BYTES_MAX, EVENT_HEADER, EVENT_PREFIX, KEPT_MESSAGE_BYTES_MAX, STEP_FIELD, TIMEOUT_HEADER,
+};
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Join, JoinKind};
+use crate::command::{Join, JoinKind, Parcel};
 use crate::message::Message;
 use crate::names::KvKey;
 use crate::reply::Refusal;
-use crate::store::{Read, StoreError};
+use crate::store::{Read, Store, StoreError};
 use crate::tables::hash::lane_of;
 use crate::tables::row::{self, Queue, Value};
 use crate::tables::{Key, QueueId, key};
+use crate::tx::Tx;
 
 /// The KV key that lists the last relayed steps that did not fit their records.
 pub(crate) const REJECTED_KEY: &str = "$rejected-steps";
 /// Missing children that are named.
 const MISSING_MAX: usize = 10;
+
+/// Whether the message that is being published is that of a fan-in or an event.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Joining {
+    No,
+    Yes,
+    /// It needs no byte quota, which its name has passed when it began.
+    Exempt,
+}
+
+impl Joining {
+    pub(crate) fn of(parcel: &Parcel) -> Self {
+        match parcel.is_join {
+            false => Self::No,
+            // The headers that it has gained include its event.
+            true if parcel.messages.len() <= KEPT_MESSAGE_BYTES_MAX + 2 * EVENT_BYTES_MAX => Self::Exempt,
+            true => Self::Yes,
+        }
+    }
+
+    /// Applies to what `publish` publishes, unless that is exempt already.
+    pub(crate) fn during<S: Store, T>(
+        self,
+        tx: &mut Tx<'_, S>,
+        publish: impl FnOnce(&mut Tx<'_, S>) -> T,
+    ) -> T {
+        let outer = tx.joining;
+        tx.joining = outer.max(self);
+        let result = publish(tx);
+        tx.joining = outer;
+        result
+    }
+}
 
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -73,6 +109,12 @@ pub(crate) struct Continuation {
     /// Of a waiter without a timer: its queue's [`epoch`] when it began, if the queue existed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) epoch: Option<[u64; 2]>,
+    /// The position of a waiter's timer. Its id may pass to the previous waiter's message, if that is late.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) timer: Option<u64>,
+    /// When a waiter without a timer was cancelled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cancelled_ms: Option<u64>,
 }
 
 /// Changes when a queue is purged or created again, which ends its waiters.
@@ -139,6 +181,8 @@ impl Continuation {
             due_ms,
             namespace,
             epoch: None,
+            timer: None,
+            cancelled_ms: None,
         }
     }
 
@@ -190,6 +234,11 @@ pub(crate) fn lane(queue: &str, key: &[u8]) -> u64 {
     if key.is_empty() { 0 } else { lane_of(&[queue.as_bytes(), b"\0", key].concat()) }
 }
 
+/// Stands for the deletion of a name, or the cancel of its waiter.
+pub(crate) fn removal_lane(key: &str) -> u64 {
+    lane("", key.as_bytes())
+}
+
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {
     // Strings and integers always serialise.
     serde_json::to_vec(value).unwrap_or_default().into()
@@ -204,13 +253,18 @@ pub(crate) fn read(rows: &impl Read, namespace: u32, name: KvKey<'_>) -> Result<
     Ok(match serde_json::from_slice(&value.value) {
         Ok(Record::Relayed) => Found::Nothing,
         Ok(record) if value.is_join => Found::Record(record),
-        Ok(Record::Waiting(then)) => Found::Record(Record::Waiting(then.due_at(0))),
+        Ok(Record::Waiting(then)) => Found::Record(Record::Waiting(Continuation {
+            due_ms: 0,
+            timer: None,
+            cancelled_ms: None,
+            ..then
+        })),
         Ok(Record::TimedFanIn { .. } | Record::WaitingWithoutTimer(_)) | Err(_) => Found::Other,
         Ok(record) => Found::Record(record),
     })
 }
 
-/// The waiter without a timer whose message has this id, if it still waits in this queue.
+/// The waiter without a timer whose message has this id, if it waits in this queue or was cancelled.
 pub(crate) fn untimed_waiter(
     rows: &impl Read,
     queue: QueueId,
@@ -219,16 +273,12 @@ pub(crate) fn untimed_waiter(
     id: &str,
 ) -> Result<Option<Continuation>, StoreError> {
     let Some(key) = KvKey::of(id).ok().filter(|_| id.starts_with(EVENT_PREFIX)) else { return Ok(None) };
-    let Found::Record(Record::WaitingWithoutTimer(then)) = read(rows, queue.namespace, key)? else {
-        return Ok(None);
+    let then = match read(rows, queue.namespace, key)? {
+        Found::Record(Record::WaitingWithoutTimer(then)) => then,
+        Found::Record(Record::Waiting(then)) if then.cancelled_ms.is_some() => then,
+        _ => return Ok(None),
     };
     Ok((then.queue == name && then.is_current(Some(epoch))).then_some(then))
-}
-
-/// Whether the key notes that this partition has relayed a step.
-pub(crate) fn is_relayed(rows: &impl Read, namespace: u32, name: KvKey<'_>) -> Result<bool, StoreError> {
-    let value = row::get::<Value>(rows, &key::kv(namespace, name))?;
-    Ok(value.is_some_and(|value| value.is_join && value.value == encode(&Record::Relayed)))
 }
 
 pub(crate) enum Found {

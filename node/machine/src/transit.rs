@@ -9,6 +9,7 @@ use prost::Message as _;
 use crate::command::{Cargo, Op, Parcel, TrimRelayed};
 use crate::effect::Effect;
 use crate::error::{Done, Stop};
+use crate::joins::Joining;
 use crate::limits::{DEFINITIONS_IN_TRANSIT_MAX, ENTRY_PARCELS_MAX, PENDING_COPIES_MAX, TRANSIT_BYTES_MAX};
 use crate::reply::{Refusal, Reply, Span};
 use crate::shared;
@@ -122,6 +123,7 @@ pub(crate) fn push<S: Store>(
         0 => stored.shared = shared::create(tx, namespace, messages, Vec::new())?,
         known => shared::pin(tx, (QueueId::shared(namespace), known))?,
     }
+    stored.parcel.is_join = tx.joining != Joining::No;
     stored.via = tx.sent.via;
     if let Some(via) = stored.via {
         tx.rows.insert(&key::onward(namespace, via, first), Bytes::new())?;

@@ -10,6 +10,7 @@ use quorate_simpoint::{Bug, planted};
 use crate::digest::Digested;
 use crate::effect::Effect;
 use crate::error::Stop;
+use crate::joins::Joining;
 use crate::lane_store::LaneStore;
 use crate::limits::ROWS_PER_COPY;
 use crate::ops::deferred::Deferred;
@@ -46,8 +47,7 @@ pub(crate) struct Tx<'a, S: Store> {
     /// Rows that transactions through exchanges have touched, by namespace.
     pub(crate) routed: BTreeMap<u32, u64>,
     pub(crate) placing: Placing,
-    /// The message that is being published finishes a fan-in or an event, and so needs no quota.
-    pub(crate) is_exempt: bool,
+    pub(crate) joining: Joining,
     pub(crate) sent: Sent,
     pub(crate) appending: crate::log::Appending,
     /// See [`Tx::has_unsent`].
@@ -105,7 +105,7 @@ impl<'a, S: Store> Tx<'a, S> {
             tenants: BTreeSet::new(),
             routed: BTreeMap::new(),
             placing: Placing::default(),
-            is_exempt: false,
+            joining: Joining::No,
             sent: Sent::default(),
             appending: Default::default(),
             some_unsent: None,

@@ -28,7 +28,7 @@ fn start(data_nodes: usize, flags: &[&str]) -> Cluster {
 }
 
 /// Starts another node, and returns its name.
-fn add(cluster: &mut Cluster, flags: &[&str]) -> String {
+pub fn add(cluster: &mut Cluster, flags: &[&str]) -> String {
     let name = format!("n{}", cluster.nodes().len() + 1);
     let index = cluster.add(&name);
     let all =
@@ -52,7 +52,7 @@ fn shards(cluster: &Cluster) -> Vec<Value> {
 }
 
 /// The indexes of the nodes that are to hold a shard.
-pub fn hosts(cluster: &Cluster, shard: u64) -> Vec<usize> {
+fn hosts(cluster: &Cluster, shard: u64) -> Vec<usize> {
     let found = shards(cluster).into_iter().find(|one| one["shard"] == shard).expect("the shard");
     let has = |index: &usize| {
         found["nodes"]
@@ -69,7 +69,7 @@ fn pin(cluster: &Cluster, shard: u64, wanted: [usize; 3]) {
     move_to(cluster, shard, wanted);
 }
 
-fn move_to(cluster: &Cluster, shard: u64, wanted: [usize; 3]) {
+pub fn move_to(cluster: &Cluster, shard: u64, wanted: [usize; 3]) {
     loop {
         let now = hosts(cluster, shard);
         let from = now.iter().find(|index| !wanted.contains(index));

@@ -135,12 +135,12 @@ impl Queue {
         &mut self,
         messages: &[Bytes],
         is_relayed: bool,
-        has_joins: bool,
+        is_joining: bool,
         now_ms: u64,
         told: &mut Option<Vec<Step>>,
         effects: &mut Vec<Effect>,
     ) -> Result<Vec<PositionRun>, Refusal> {
-        let known = self.known_by_id(messages, has_joins);
+        let known = self.known_by_id(messages, is_joining);
         let is_new = |at: &usize| known[*at].is_none();
         let fresh: Vec<u64> =
             (0..messages.len()).filter(is_new).map(|at| messages[at].len() as u64).collect();
@@ -280,14 +280,14 @@ impl Queue {
 
     /// Where the queue has these messages already by their ids, if they are published now, one after the
     /// other.
-    fn known_by_id(&self, messages: &[Bytes], has_joins: bool) -> Vec<Option<u64>> {
+    fn known_by_id(&self, messages: &[Bytes], is_joining: bool) -> Vec<Option<u64>> {
         let (mut known, mut new): (Vec<Option<u64>>, Vec<String>) = (Vec::new(), Vec::new());
         for bytes in messages {
             let message::Message { mut id, headers, .. } =
                 message::Message::decode(bytes.clone()).unwrap_or_default();
             let is_marked =
                 headers.iter().any(|it| ["quorate-event", "quorate-timeout"].contains(&&*it.name));
-            if has_joins && is_marked && id.starts_with("event/") {
+            if is_joining && is_marked && id.starts_with("event/") {
                 id.clear();
             }
             let with_these = new.iter().position(|one| *one == id).map(|at| self.next_given() + at as u64);

@@ -113,6 +113,9 @@ pub struct Parcel {
     /// until the target has it too.
     #[prost(uint64, tag = "8")]
     pub defined: u64,
+    /// It is the message of a fan-in or an event. Since version 7.
+    #[prost(bool, tag = "9")]
+    pub is_join: bool,
 }
 
 /// The queues that a subject is routed to, as partition 0 told the leader of another.

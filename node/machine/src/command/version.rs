@@ -94,6 +94,7 @@ impl Op {
         let what = match self {
             Op::Transact(one) if !one.joins.is_empty() => "this step of a fan-in or an event",
             Op::Relay(one) if one.floor != 0 || one.cargo() == Cargo::Joins => "this relay",
+            Op::Relay(one) if one.parcels.iter().any(|parcel| parcel.is_join) => "this relay",
             Op::PartitionQueue(one) if one.is_idempotent => "an idempotent raise",
             Op::AvoidPartitions(_) => "avoiding a partition",
             _ => return Ok(()),

@@ -12,6 +12,7 @@ use super::split::{self, Split};
 use crate::command::QueueSettings;
 use crate::compression::Body;
 use crate::error::Stop;
+use crate::joins::{Joining, is_waiter};
 use crate::limits::{CHUNK_MESSAGES_WITH_ROWS_MAX, PRIORITY_MAX, PUBLISH_MESSAGES_MAX};
 use crate::message::{DELAYED, EXPIRES, IDENTIFIED, KEYED, PRIORITISED};
 use crate::reply::{PositionRun, Refusal};
@@ -90,9 +91,11 @@ fn admit<S: Store>(
     if messages.attributes & IDENTIFIED != 0 {
         let ids: Vec<u128> = messages
             .heads()
-            .map(|message| {
-                if tx.version >= JOINS && crate::joins::is_waiter(&message) { 0 } else { id_of(&message.id) }
-            })
+            .map(
+                |message| {
+                    if tx.joining != Joining::No && is_waiter(&message) { 0 } else { id_of(&message.id) }
+                },
+            )
             .collect();
         known = ids::resolve(tx, queue, &ids)?;
     }

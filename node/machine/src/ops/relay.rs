@@ -13,6 +13,7 @@ use super::{joins, lost_definitions, passed};
 use crate::command::{Cargo, Definition, Join, Parcel, PublishTo, Relay, Transact};
 use crate::error::{Done, Stop};
 use crate::exchanges::options::Adapter;
+use crate::joins::Joining;
 use crate::message::PRIORITISED;
 use crate::reply::{Refusal, Reply, Span};
 use crate::store::Store;
@@ -69,7 +70,7 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
     for parcel in &command.parcels {
         tx.sent.via =
             transit::is_passing(tx).then_some(Via { source: command.source, number: parcel.number });
-        let taken = take(tx, (command, queue), parcel, &mut next);
+        let taken = Joining::of(parcel).during(tx, |tx| take(tx, (command, queue), parcel, &mut next));
         tx.sent.via = None;
         match taken {
             Ok(()) if next >= parcel.end() && (next <= before.next || !tx.is_full()) => continue,

@@ -11,6 +11,7 @@ use super::messages::Messages;
 use super::{append, rotation};
 use crate::command::{Cargo, Condition, IDEMPOTENCY_PREFIX, Parcel, PublishTo, Transact};
 use crate::error::Stop;
+use crate::joins::Joining;
 use crate::message::{ASSIGNED, IDENTIFIED, KEYED, Message};
 use crate::names::Name;
 use crate::owner::Owners;
@@ -124,7 +125,7 @@ pub(super) fn plan<S: Store>(
         }
         split.foreign.push((to, parcel));
     }
-    if !messages.is_copy && !tx.is_exempt {
+    if !messages.is_copy && tx.joining != Joining::Exempt {
         quotas::check_bytes(tx.namespace(queue.namespace)?, messages.size())?;
     }
     Ok(Some(split))

@@ -53,11 +53,15 @@ pub fn join_home(store: &impl Read, namespace: &str, key: &str) -> Result<Option
 
 /// Refuses a step that this partition would refuse if the step's transaction ran here. A full queue is no
 /// reason, because a relayed step's message can wait for it. Of that message, only the outline is needed.
+/// With `removes`, the transaction first deletes the name.
 pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(), ReadError> {
-    crate::validate::join(join)?;
+    crate::validate::join(&Join { removes: false, ..join.clone() })?;
     let id = lookup::namespace(store, namespace)?;
-    let record = joins::read(store, id, KvKey::of(&join.key)?)?.fitting(join)?;
-    if record.is_none() {
+    let found = joins::read(store, id, KvKey::of(&join.key)?)?;
+    let is_new_key = matches!(found, Found::Nothing);
+    let record =
+        if join.removes && matches!(found, Found::Record(_)) { None } else { found.fitting(join)? };
+    if is_new_key {
         let holds = quotas::holds(store, id)?;
         let limit = holds.quotas().keys_max();
         if holds.kv_keys >= limit {
@@ -90,11 +94,26 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
 fn check_backlog(store: &impl Read, namespace: &str, queue: &str) -> Result<(), ReadError> {
     for outbox in outboxes(store, Some(namespace))?.into_iter().filter(|outbox| outbox.queue == queue) {
         let Transit { messages, bytes, .. } = row::get(store, &Key::read(&outbox.key)?)?.unwrap_or_default();
-        if messages >= PENDING_COPIES_MAX / BACKLOG_SHARE || bytes >= TRANSIT_BYTES_MAX / BACKLOG_SHARE {
+        if exceeds_share(messages, bytes) {
             return Err(Refusal::TransitFull { partition: outbox.target, messages, bytes }.into());
         }
     }
     Ok(())
+}
+
+fn exceeds_share(messages: u64, bytes: u64) -> bool {
+    messages >= PENDING_COPIES_MAX / BACKLOG_SHARE || bytes >= TRANSIT_BYTES_MAX / BACKLOG_SHARE
+}
+
+fn joins_outbox(store: &impl Read, namespace: &str) -> Result<Key, ReadError> {
+    let to_first = Transit { cargo: Cargo::Joins.into(), ..Transit::default() };
+    Ok(key::transit(lookup::namespace(store, namespace)?, &to_first))
+}
+
+/// Whether a partition relays so many steps that it is to refuse those for a queue with a backlog.
+pub fn is_crowded_with_joins(store: &impl Read, namespace: &str) -> Result<bool, ReadError> {
+    let outbox: Transit = row::get(store, &joins_outbox(store, namespace)?)?.unwrap_or_default();
+    Ok(exceeds_share(outbox.messages, outbox.bytes))
 }
 
 /// The recent steps that a partition is relaying, and whose messages have one of these queues and keys.
@@ -104,15 +123,43 @@ pub fn joins_ahead<'a>(
     namespace: &str,
     messages: impl Iterator<Item = (&'a str, Bytes)>,
 ) -> Result<Vec<Span>, ReadError> {
-    let to_first = Transit { cargo: Cargo::Joins.into(), ..Transit::default() };
-    let outbox = key::transit(lookup::namespace(store, namespace)?, &to_first);
-    let mut found = Vec::new();
+    let outbox = joins_outbox(store, namespace)?;
     if store.get(&outbox)?.is_none() {
-        return Ok(found);
+        return Ok(Vec::new());
     }
     let lanes: BTreeSet<u64> =
         messages.map(|(queue, key)| joins::lane(queue, &key)).filter(|it| *it != 0).collect();
-    let all = key::transit_orders(&outbox);
+    recent_in_lanes(store, &outbox, &lanes)
+}
+
+/// Whether the record may have ended, in a namespace whose other partitions could be deleting it.
+pub fn may_join_be_over(store: &impl Read, namespace: &str, key: &str) -> Result<bool, ReadError> {
+    let id = lookup::namespace(store, namespace)?;
+    if quotas::holds(store, id)?.partitioned_queues == 0 {
+        return Ok(false);
+    }
+    Ok(match joins::read(store, id, KvKey::of(key)?)? {
+        Found::Record(record) => record.open_children().is_none() && record.due_ms() == 0,
+        Found::Nothing | Found::Other => false,
+    })
+}
+
+/// Whether one of the namespace's partitions in this shard is relaying the removal of a name.
+pub fn is_removing_join(store: &impl Read, namespace: &str, key: &str) -> Result<bool, ReadError> {
+    let plain = Name::or_default("namespace", partitions::split(namespace).0)?;
+    let lanes = BTreeSet::from([joins::removal_lane(key)]);
+    for outbox in outboxes(store, None)? {
+        let is_own = outbox.cargo == Cargo::Joins && outbox.namespace == plain.as_str();
+        if is_own && !recent_in_lanes(store, &Key::read(&outbox.key)?, &lanes)?.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn recent_in_lanes(store: &impl Read, outbox: &Key, lanes: &BTreeSet<u64>) -> Result<Vec<Span>, ReadError> {
+    let mut found = Vec::new();
+    let all = key::transit_orders(outbox);
     let mut end = all.end();
     for _ in 0..if lanes.is_empty() { 0 } else { RELAY_PARCELS_MAX } {
         let Some((order, _)) = store.last(&all, &end)? else { break };

@@ -86,7 +86,8 @@ fn of_row(kept: row::Status) -> Status {
 }
 
 /// [`status`] as a client is to see it. A waiter whose message has left for another partition is not
-/// cancelled: it stays delayed until it arrives, and is then unknown here. One without a timer has position 0.
+/// cancelled: it stays delayed until it arrives, and is then unknown here. One without a timer has
+/// position 0.
 pub fn current_status(
     store: &impl Read,
     namespace: &str,
@@ -96,8 +97,18 @@ pub fn current_status(
     let (at, queue, sub) = find(store, namespace, source.0, source.1)?;
     if let Some(then) = joins::untimed_waiter(store, at.queue, source.0, joins::epoch(at.queue, &queue), id)?
     {
-        let waiting = row::Status { published_at_ms: time::now_ms(store)?, ..row::Status::default() };
-        return Ok(Some(delayed(of_row(waiting), then.due_ms)));
+        let now_ms = time::now_ms(store)?;
+        let row = row::Status { published_at_ms: now_ms, ..row::Status::default() };
+        let Some(finished_at_ms) = then.cancelled_ms else {
+            return Ok(Some(delayed(of_row(row), then.due_ms)));
+        };
+        if now_ms < finished_at_ms.saturating_add(sub.keep_status_ms) {
+            return Ok(Some(of_row(row::Status {
+                outcome: EventKind::Cancelled.into(),
+                finished_at_ms,
+                ..row
+            })));
+        }
     }
     let Some(found) = status(store, namespace, source, id)? else { return Ok(None) };
     if found.finished.as_ref().is_none_or(|finished| finished.outcome != EventKind::Cancelled) {

@@ -6,6 +6,7 @@ use super::runs;
 use super::scan::end_tail;
 use crate::command::{OnFull, QueueSettings};
 use crate::error::Stop;
+use crate::joins::Joining;
 use crate::reply::Refusal;
 use crate::store::{Store, StoreError};
 use crate::tables::row::{Namespace, Queue, Sub};
@@ -28,7 +29,7 @@ pub(crate) fn check_room<S: Store>(
     if !is_copy && !lengths.is_empty() {
         outbox::check_pressure(tx.queue(queue)?)?;
     }
-    let more = if tx.is_exempt { 0 } else { more };
+    let more = if tx.joining == Joining::Exempt { 0 } else { more };
     let counts = tx.namespace(queue.namespace)?;
     quotas::check_bytes(&if is_copy { Namespace { pinned_bytes: 0, ..*counts } } else { *counts }, more)?;
     if lengths.is_empty() || !is_limited(tx, queue)? || is_excepted(tx, queue, lengths)? {

@@ -18,7 +18,7 @@ use crate::service::error::CommandError;
 use crate::service::served::Served;
 use crate::service::transactions::Transaction;
 
-/// A message that partition 0 cannot pass on does not mark its outbox as blocked.
+/// An outbox whose target is silent is marked as blocked only later.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
 /// Short, because the other transactions on the same stream wait too.
 const JOIN_WAIT: Duration = Duration::from_millis(50);
@@ -46,7 +46,11 @@ impl Served {
             matches!(outbox.cargo, Cargo::Placed | Cargo::Unplaced)
                 && !self.relays.blocked.lock().contains_key(&(outbox.key.clone(), outbox.target))
         });
-        let each = |outbox: &Outbound| read::parcel_numbers(&state, &outbox.key, numbers.clone());
+        // In partition 0, the step's message queues behind those that are passed on.
+        let each = |outbox: &Outbound| {
+            let first = self.taken(outbox).max(numbers.start).min(numbers.end);
+            read::parcel_numbers(&state, &outbox.key, first..numbers.end)
+        };
         outboxes.iter().flat_map(each).flatten().collect()
     }
 
@@ -55,9 +59,12 @@ impl Served {
     pub(super) async fn await_joins(&self, namespace: &str, all: &Transaction) -> Result<(), CommandError> {
         // An unknown namespace is refused later.
         let ahead = {
-            let keys = all.publish.iter().flat_map(|(queue, messages)| {
-                messages.iter().map(|encoded| (queue.as_str(), probe::decode(encoded).key))
-            });
+            // The earlier message may be waiting for the place that this step frees.
+            let is_settled = |queue: &String| all.settle.iter().any(|(settled, ..)| settled == queue);
+            let keys =
+                all.publish.iter().filter(|(queue, _)| !is_settled(queue)).flat_map(|(queue, messages)| {
+                    messages.iter().map(|encoded| (queue.as_str(), probe::decode(encoded).key))
+                });
             read::joins_ahead(&self.shard.state().read(), namespace, keys).unwrap_or_default()
         };
         let deadline = Instant::now() + JOIN_WAIT;

@@ -8,11 +8,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::join_all;
 use futures::{StreamExt as _, TryStreamExt as _};
 use prost::Message as _;
 use quorate_machine::command::{Cargo, Join, JoinKind, Parcel, Relay};
 use quorate_machine::message::Message;
 use quorate_machine::read::{self, ReadError};
+use quorate_machine::reply::Refusal;
 use quorate_machine::versions::JOINS;
 use quorate_raft::directory::RelayResponse;
 use quorate_terms::partitions::{bind, split, stored};
@@ -53,12 +55,20 @@ impl Service {
             let is_raising = shard.id() != FIRST && self.0.directory.catalogue().layout.version >= JOINS;
             return if is_raising { Err(Unavailable::NoQuorum.into()) } else { Ok(()) };
         }
-        // A transaction that deletes a name starts it anew.
-        let is_kept = |join: &&mut Join| !all.put.iter().any(|put| put.delete && put.key == join.key);
-        let asked = all.joins.iter_mut().filter(is_kept);
-        let each: Vec<_> = asked.map(|join| self.find_home(served, context.namespace(), join)).collect();
+        for join in &mut all.joins {
+            // Only for the questions.
+            join.removes = all.put.iter().any(|put| put.delete && put.key == join.key);
+            if join.removes && join.kind() == JoinKind::Signal {
+                let problem =
+                    format!("deletes {:?} before its signal, so no waiter would get that", join.key);
+                return Err(Refusal::Invalid { field: "transaction", problem: problem.into() }.into());
+            }
+        }
+        let each: Vec<_> =
+            all.joins.iter_mut().map(|join| self.find_home(served, context.namespace(), join)).collect();
         let search = futures::stream::iter(each).buffer_unordered(probe::AT_ONCE).try_collect::<()>();
         let found = timeout(SEARCH_TIMEOUT, search).await;
+        all.joins.iter_mut().for_each(|join| join.removes = false);
         match found {
             Ok(Err(error)) => probe::unless_committed(shard, all, error).await,
             Ok(Ok(())) | Err(_) => Ok(()),
@@ -71,16 +81,24 @@ impl Service {
         let local = read::join_home(&served.shard.state().read(), namespace, &join.key).unwrap_or_default();
         if local == Some(own) || own == 0 && local.is_some() {
             join.home = local.unwrap_or(own);
+            if read::may_join_be_over(&served.shard.state().read(), namespace, &join.key)? {
+                self.check_not_removing(served, namespace, join).await?;
+            }
             return Ok(());
         }
-        let first = if own > 0 { self.ask_about(served, namespace, 0, join).await } else { None };
+        let mut first = if own > 0 { self.ask_about(served, namespace, 0, join).await } else { None };
+        if first.as_ref().is_some_and(|it| [probe::MAY_BE_OVER, probe::UNFIT_STEP].contains(&it.next)) {
+            self.check_not_removing(served, namespace, join).await?;
+            // A removal may have arrived in between.
+            first = self.ask_about(served, namespace, 0, join).await;
+        }
         let has_first_answered = first.is_some();
         let mut answer = first.unwrap_or_default();
         // A waiter ran in the partition of its message, which was also that of an older signal.
         if answer.home.is_none() && join.kind() != JoinKind::Wait {
             let shards = self.other_shards(namespace);
             let each = shards.values().map(|at| self.ask_about(served, namespace, *at, join));
-            let others = futures::future::join_all(each).await;
+            let others = join_all(each).await;
             let silent = shards.keys().zip(&others).find_map(|(id, other)| other.is_none().then_some(*id));
             answer = others.into_iter().flatten().find(|other| other.home.is_some()).unwrap_or(answer);
             if let Some(shard) = silent.filter(|_| answer.home.is_none() && join.kind() == JoinKind::Signal)
@@ -89,16 +107,32 @@ impl Service {
                 return Err(Unavailable::ShardDown(shard).into());
             }
         }
-        // A new name also takes a key in this partition.
+        // A new name also takes a key in this partition. Its bytes may be freed by the step's own ack.
         if has_first_answered
             && answer.home.is_none()
-            && let Err(ReadError::Refused(refusal)) =
+            && let Err(ReadError::Refused(refusal @ Refusal::QuotaReached { what: "keys", .. })) =
                 read::check_join(&served.shard.state().read(), namespace, join)
         {
             return Err(refusal.into());
         }
         join.home = answer.home.unwrap_or(0);
-        Ok(probe::check(&answer, &join.queue)?)
+        let is_crowded = || read::is_crowded_with_joins(&served.shard.state().read(), namespace);
+        match probe::check(&answer, &join.queue) {
+            // This step may be what drains that backlog.
+            Err(Refusal::TransitFull { .. }) if !is_crowded()? => Ok(()),
+            checked => Ok(checked?),
+        }
+    }
+
+    /// Postpones a step while a committed deletion of its name is in transit. It would meet the old record.
+    async fn check_not_removing(&self, served: &Served, namespace: &str, join: &Join) -> Result<(), Refusal> {
+        let question = Join { key: join.key.clone(), removes: true, ..Join::default() };
+        let partitions = self.other_shards(namespace).into_values().chain([0]);
+        let answers = join_all(partitions.map(|at| self.ask_about(served, namespace, at, &question))).await;
+        match answers.iter().flatten().any(|answer| answer.next == probe::REMOVING) {
+            true => Err(Refusal::Postponed),
+            false => Ok(()),
+        }
     }
 
     /// A partition in each of the namespace's shards, except in that of partition 0.
@@ -156,6 +190,15 @@ fn unassign_waiter(shard: &Shard, namespace: &str, join: &mut Join) {
 pub(super) async fn answer(shard: &Shard, command: &Relay) -> Result<RelayResponse, CommandError> {
     let encoded = command.parcels.first().map(|parcel| parcel.messages.clone()).unwrap_or_default();
     let join = Join::decode(encoded).map_err(|e| CommandError::Internal(e.to_string()))?;
+    // A bare removal asks whether one is in transit.
+    if join.removes && join.queue.is_empty() {
+        let (is_removing, _) =
+            shard.read(|state| read::is_removing_join(state, &command.namespace, &join.key)).await?;
+        return Ok(RelayResponse {
+            next: if is_removing? { probe::REMOVING } else { 0 },
+            ..RelayResponse::default()
+        });
+    }
     let has_first = split(&command.namespace).1 == Some(0);
     let (found, _) = shard
         .read(|state| {
@@ -164,9 +207,12 @@ pub(super) async fn answer(shard: &Shard, command: &Relay) -> Result<RelayRespon
                 Some(home) => read::check_join(state, &bind(&command.namespace, home), &join),
                 None => Ok(()),
             };
-            Ok::<_, ReadError>((home, checked))
+            let may_be_over =
+                has_first && home == Some(0) && read::may_join_be_over(state, &command.namespace, &join.key)?;
+            let next = if may_be_over { probe::MAY_BE_OVER } else { 0 };
+            Ok::<_, ReadError>((home, checked.map(|()| RelayResponse { next, ..RelayResponse::default() })))
         })
         .await?;
     let (home, checked) = found?;
-    Ok(RelayResponse { home, ..probe::respond(checked.map(|()| RelayResponse::default()))? })
+    Ok(RelayResponse { home, ..probe::respond(checked)? })
 }

@@ -48,6 +48,8 @@ pub(super) struct Relays {
     blocked: Mutex<BTreeMap<(Bytes, u32), (Instant, String)>>,
     /// Limits the relays in flight to each shard, so that a stalled one delays no other.
     turns: Mutex<BTreeMap<ShardId, Arc<Semaphore>>>,
+    /// By outbox: partition 0 has taken the parcels below this number, and passes them on.
+    taken: Mutex<BTreeMap<Bytes, u64>>,
     probed: probe::Cache,
     /// When a shard last failed to answer a question about a join.
     silent: Mutex<BTreeMap<ShardId, Instant>>,

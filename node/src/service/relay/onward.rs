@@ -3,7 +3,6 @@
 //! A publish is confirmed when its parcel is trimmed, so the source keeps a taken parcel until all its
 //! messages have arrived. It meanwhile sends later parcels, which may be for other partitions.
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_machine::command::{Cargo, Relay, TrimRelayed};
@@ -23,6 +22,11 @@ const ONWARD_WAIT: Duration = Duration::from_millis(250);
 const FOLLOW_PAUSE_MIN: Duration = Duration::from_millis(50);
 
 impl Served {
+    /// The target has taken every parcel below this number.
+    pub(super) fn taken(&self, outbox: &Outbound) -> u64 {
+        self.relays.taken.lock().get(&outbox.key).copied().unwrap_or(0)
+    }
+
     /// Returns those of these parcels that are still on their way, once the unblocked ones have arrived.
     pub(super) async fn await_onward(
         &self,
@@ -58,22 +62,20 @@ impl Served {
 impl Service {
     /// Returns when the outbox is empty.
     pub(super) async fn drain_passed_on(&self, served: &Served, outbox: &Outbound) {
-        // The target has taken every parcel below this number.
-        let taken = AtomicU64::new(0);
         tokio::select! {
             biased;
-            () = self.send_new(served, outbox, &taken) => {}
-            () = self.follow_taken(served, outbox, &taken) => {}
+            () = self.send_new(served, outbox) => {}
+            () = self.follow_taken(served, outbox) => {}
         }
     }
 
-    async fn send_new(&self, served: &Served, outbox: &Outbound, taken: &AtomicU64) {
+    async fn send_new(&self, served: &Served, outbox: &Outbound) {
         let mut changes = served.shard.hub.transit_changes();
         let from =
             |first| read::waiting_from(&served.shard.state().read(), &outbox.key, first).unwrap_or_default();
         loop {
             changes.mark_unchanged();
-            let new = from(taken.load(Ordering::Relaxed));
+            let new = from(served.taken(outbox));
             if new.is_empty() {
                 if served.is_empty(outbox) || changes.changed().await.is_err() {
                     return;
@@ -81,7 +83,7 @@ impl Service {
                 continue;
             }
             if let Some(last) = new.last().filter(|_| outbox.cargo == Cargo::Joins) {
-                served.await_earlier(outbox, taken.load(Ordering::Relaxed)..last.numbers.start).await;
+                served.await_earlier(outbox, served.taken(outbox)..last.numbers.start).await;
             }
             let numbers = new.iter().map(|parcel| parcel.numbers.start).collect();
             let sent = self.send(served, outbox, outbox.target, numbers).await;
@@ -91,19 +93,19 @@ impl Service {
             if let Some(last) = whole.last()
                 && served.trim(&arrived).await
             {
-                taken.store(last.numbers.end, Ordering::Relaxed);
+                served.relays.taken.lock().insert(outbox.key.clone(), last.numbers.end);
             }
         }
     }
 
     /// Asks about the taken parcels page by page, and trims those that have arrived. Never returns.
-    async fn follow_taken(&self, served: &Served, outbox: &Outbound, taken: &AtomicU64) {
+    async fn follow_taken(&self, served: &Served, outbox: &Outbound) {
         let mut first = 0;
         let mut end = 0;
         let mut changed_at = Instant::now();
         loop {
             sleep(changed_at.elapsed().clamp(FOLLOW_PAUSE_MIN, RETRY_MAX)).await;
-            if std::mem::replace(&mut end, taken.load(Ordering::Relaxed)) != end {
+            if std::mem::replace(&mut end, served.taken(outbox)) != end {
                 changed_at = Instant::now();
             }
             let page = |first| read::parcel_numbers(&served.shard.state().read(), &outbox.key, first..end);

@@ -55,6 +55,7 @@ impl Service {
                 () = self.watch_partitions(&served) => {}
             }
             served.relays.blocked.lock().clear();
+            served.relays.taken.lock().clear();
         }
     }
 
@@ -83,6 +84,7 @@ impl Service {
             false => self.drain_placed(served, &outbox).await,
         }
         served.relays.blocked.lock().retain(|(key, _), _| *key != outbox.key);
+        served.relays.taken.lock().remove(&outbox.key);
         outbox.key
     }
 

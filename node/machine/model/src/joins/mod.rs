@@ -2,9 +2,10 @@
 
 mod publish;
 mod record;
+mod removal;
 
 use prost::Message as _;
-use quorate_machine::command::{Cancel, Cargo, Join, JoinKind, JoinOutcome, Put, Reschedule};
+use quorate_machine::command::{Cargo, Join, JoinKind, JoinOutcome, Put, Reschedule};
 use quorate_machine::limits::{DELAY_MS_MAX, JOIN_RETRY_MS, JOIN_TIMER_MARGIN_MS};
 use quorate_machine::message::{Message, attributes};
 use quorate_machine::reply::{Placed, Refusal, Transacted};
@@ -95,20 +96,8 @@ impl Naive {
 
     /// Applies a step that another partition has relayed.
     pub(crate) fn take_join(&mut self, namespace: &str, join: &Join) -> Result<(), Refusal> {
-        if join.removes && !join.queue.is_empty() {
-            let cancel = Cancel {
-                queue: join.queue.clone(),
-                id: join.key.clone(),
-                if_delayed: true,
-                ..Cancel::default()
-            };
-            let exists = self.queues.contains_key(&path(namespace, &join.queue));
-            return if exists { self.cancel(namespace, &cancel) } else { Ok(()) };
-        }
         if join.removes {
-            let put = Put { key: join.key.clone(), delete: true, ..Put::default() };
-            self.before_write(namespace, &put)?;
-            return self.put(namespace, &put, false, false).map(drop);
+            return self.take_removal(namespace, join);
         }
         let mut home = Home::new(namespace, true);
         let reason = match self.record(&home, join) {
@@ -129,59 +118,6 @@ impl Naive {
         let value = record::render(&json!({ "count": count, "last": last[last.len().saturating_sub(16)..] }));
         let put = Put { key: REJECTED.into(), value: value.into(), delete: false, ttl_ms: KEPT_MS };
         self.put(namespace, &put, true, false).map(drop)
-    }
-
-    /// Deleting the note of a relayed step deletes the record in partition 0. Deleting a record leaves its
-    /// waiter as a delayed message in its own partition.
-    pub(crate) fn before_write(&mut self, namespace: &str, put: &Put) -> Result<(), Refusal> {
-        let kept = self.kv.get(&path(namespace, &put.key)).filter(|kept| kept.is_join && put.delete);
-        let Some(Record { kind, body }) = kept.and_then(Record::of) else { return Ok(()) };
-        if kind == "relayed" {
-            let join = Join { key: put.key.clone(), removes: true, ..Join::default() };
-            let way = Way::to_first(namespace, Cargo::Joins, "");
-            self.send_parcel(Parcel::new(way, vec![join.encode_to_vec().into()]));
-        }
-        let Some(due_ms @ 1..) = body["due_ms"].as_u64() else { return Ok(()) };
-        let mut home = Home::new(namespace, true);
-        let queue = text(&body["queue"]);
-        let message = if kind == "waiting" {
-            self.take_timer(&home, queue, &put.key)?
-        } else {
-            self.kept_message(&home, &body)
-        };
-        let Some(message) = message else { return Ok(()) };
-        let delay_ms = due_ms.saturating_sub(self.now_ms);
-        let placing = std::mem::replace(&mut self.transit.placing, Placing::Passing);
-        let published = self.publish_decided(&mut home, queue, &Message { delay_ms, ..message });
-        self.transit.placing = placing;
-        published
-    }
-
-    /// Returns whether the cancel has ended a waiter without a timer.
-    pub(crate) fn cancel_waiter(&mut self, namespace: &str, cancel: &Cancel) -> Result<bool, Refusal> {
-        let is_waiter = cancel.position == 0 && cancel.id.starts_with("event/");
-        let kept = self.kv.get(&path(namespace, &cancel.id)).filter(|kept| kept.is_join && is_waiter);
-        let Some(Record { kind, mut body }) = kept.and_then(Record::of) else { return Ok(false) };
-        if kind == "relayed" && cancel.if_delayed {
-            let join = Join {
-                key: cancel.id.clone(),
-                queue: cancel.queue.clone(),
-                removes: true,
-                ..Join::default()
-            };
-            let way = Way::to_first(namespace, Cargo::Joins, "");
-            self.check_outbox(&way)?;
-            self.send_parcel(Parcel::new(way, vec![join.encode_to_vec().into()]));
-        }
-        let home = Home::new(namespace, true);
-        if kind != "waiting_without_timer"
-            || body["queue"] != cancel.queue
-            || self.kept_message(&home, &body).is_none()
-        {
-            return Ok(false);
-        }
-        body["due_ms"] = 0.into();
-        self.write_record(&home, &cancel.id, &Record::new("waiting", body), 0, false).map(|_| true)
     }
 
     /// Null if the queue does not exist.
@@ -311,7 +247,7 @@ impl Naive {
                 event = text(&record.body);
                 Some(decode(join.message.clone()))
             }
-            "waiting" => self.take_timer(home, queue, &join.key)?,
+            "waiting" => self.take_timer(home, &record.body, &join.key)?,
             "waiting_without_timer" => self.kept_message(home, &record.body),
             "late" => return Ok((record, JoinOutcome::Late)),
             _ => return Ok((record, JoinOutcome::Duplicate)),
@@ -320,7 +256,13 @@ impl Naive {
             return Ok((Record::new("late", event.into()), JoinOutcome::Late));
         };
         message.headers.retain(|header| header.name != TIMEOUT_HEADER);
-        self.publish_decided(home, queue, &with_header(message, EVENT_HEADER, event))?;
+        let placing = self.transit.placing;
+        if record.kind == "waiting_without_timer" {
+            self.transit.placing = Placing::Passing;
+        }
+        let published = self.publish_decided(home, queue, &with_header(message, EVENT_HEADER, event));
+        self.transit.placing = placing;
+        published?;
         Ok((Record::new("delivered", Value::Null), JoinOutcome::Delivered))
     }
 
@@ -336,6 +278,9 @@ impl Naive {
             Err(refusal) => return Err(refusal),
         };
         let mut then = record::continuation(&join.queue, &join.message, due_ms, &home.namespace);
+        if let Some(placed) = home.published.as_ref().filter(|_| kind == "waiting") {
+            then["timer"] = placed.positions[0].first_position.into();
+        }
         if kind != "waiting" && !self.epoch(home, &join.queue).is_null() {
             then["epoch"] = self.epoch(home, &join.queue);
         }
@@ -376,7 +321,7 @@ impl Naive {
         }
         then["due_ms"] = 0.into();
         match if record.kind == "waiting" {
-            self.take_timer(home, &queue, key)
+            self.take_timer(home, &then, key)
         } else {
             Ok(self.kept_message(home, &then))
         } {

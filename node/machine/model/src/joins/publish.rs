@@ -8,8 +8,10 @@ use quorate_machine::message::{Header, Message, attributes};
 use quorate_machine::reply::{Placed, PositionRun, Refusal};
 use quorate_machine::work::Kind;
 use quorate_terms::joins::{NO_EVENT, TIMEOUT_HEADER};
+use serde_json::Value;
 
 use super::Home;
+use super::record::text;
 use crate::naive::take_first;
 use crate::naive::{At, Naive};
 use crate::namespaces::path;
@@ -63,7 +65,10 @@ impl Naive {
         if step.flatten().is_some_and(|step| step.first == 1) {
             self.refuse_for_bytes(&home.namespace)?;
         }
-        self.place(&home.namespace, queue, &encoded)
+        self.transit.is_joining = true;
+        let positions = self.place(&home.namespace, queue, &encoded);
+        self.transit.is_joining = false;
+        positions
     }
 
     /// Stores a waiter's message here, delayed. Returns whether it belongs to another partition, or `None`
@@ -96,11 +101,14 @@ impl Naive {
     pub(super) fn take_timer(
         &mut self,
         home: &Home,
-        queue: &str,
+        then: &Value,
         id: &str,
     ) -> Result<Option<Message>, Refusal> {
+        let queue = text(&then["queue"]);
         let Some(found) = self.queues.get(&path(&home.namespace, queue)) else { return Ok(None) };
-        let Some(position) = found.find_id(id) else { return Ok(None) };
+        let position =
+            then["timer"].as_u64().or_else(|| found.find_id(id).filter(|_| then["epoch"].is_null()));
+        let Some(position) = position.filter(|at| found.find(*at).is_some()) else { return Ok(None) };
         if found.subs.values().any(|sub| sub.find(position).is_some_and(|row| row.at == At::Unseen)) {
             return Err(Refusal::Postponed);
         }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::naive::Kept;
 
 /// The order in which fields are written.
-const FIELDS: [&str; 14] = [
+const FIELDS: [&str; 16] = [
     "count",
     "last",
     "key",
@@ -22,6 +22,8 @@ const FIELDS: [&str; 14] = [
     "due_ms",
     "namespace",
     "epoch",
+    "timer",
+    "cancelled_ms",
     "reason",
 ];
 

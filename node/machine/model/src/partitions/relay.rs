@@ -158,7 +158,10 @@ impl Naive {
             return self.deliver((namespace, name), &decoded).map(|_| true);
         }
         // A queue without priorities still takes them: their publisher can no longer be refused.
-        self.publish_to((namespace, name), messages, 0).map(|_| true)
+        self.transit.is_joining = parcel.is_join;
+        let stored = self.publish_to((namespace, name), messages, 0);
+        self.transit.is_joining = false;
+        stored.map(|_| true)
     }
 
     fn note_taken(&mut self, command: &Relay, first: u64, messages: &[Bytes], is_discarded: bool) {

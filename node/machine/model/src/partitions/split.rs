@@ -157,7 +157,7 @@ impl Naive {
         // Pending copies never keep a forwarded message out.
         let pressure = queue.pressure.take_if(|_| transit.source == Source::Rule);
         let is_relayed = matches!(transit.placing, Placing::Arrived | Placing::Passing);
-        let positions = queue.take_in(messages, is_relayed, self.has_joins, *now_ms, told, effects);
+        let positions = queue.take_in(messages, is_relayed, transit.is_joining, *now_ms, told, effects);
         queue.pressure = pressure.or_else(|| queue.pressure.take());
         for run in positions.iter().flatten().filter(|run| !run.duplicate) {
             let index = (run.first_position - 1 - queue.before) as usize;

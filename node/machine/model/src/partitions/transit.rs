@@ -115,6 +115,8 @@ pub struct Transit {
     pub(super) progress_ms: BTreeMap<Way, u64>,
     /// How the current command places messages.
     pub(crate) placing: Placing,
+    /// The message of a fan-in or an event is being published.
+    pub(crate) is_joining: bool,
     /// Where the messages come from that are being stored.
     pub(crate) source: Source,
     /// What the current command has sent.

@@ -46,6 +46,8 @@ pub(super) fn wait<S: Store>(
         timer => timer?,
     };
     let mut then = Continuation::of(join, due_ms, home.name());
+    let stored = home.published.as_ref().and_then(|placed| placed.positions.first());
+    then.timer = stored.map(|run| run.first_position).filter(|position| *position != 0);
     let record = match timer {
         Timer::Own => Record::Waiting(then.due_at(0)),
         Timer::Foreign => Record::Waiting(then),
@@ -112,11 +114,12 @@ pub(super) fn signal<S: Store>(
             None => (Record::Late(join.event.clone()), JoinOutcome::Late),
         },
         Some(Record::WaitingWithoutTimer(then)) if then.is_current(epoch(tx, home, &then.queue)?) => {
-            home.publish_exempt(
-                tx,
-                &then.queue,
-                &with_header(decode(then.message()), EVENT_HEADER, &join.event),
-            )?;
+            // The waiter was accepted, so the queue's limits can no longer refuse it for its size.
+            let message = with_header(decode(then.message()), EVENT_HEADER, &join.event);
+            let outer = std::mem::replace(&mut tx.placing, Placing::Passing);
+            let published = home.publish_exempt(tx, &then.queue, &message);
+            tx.placing = outer;
+            published?;
             (Record::Delivered, JoinOutcome::Delivered)
         }
         Some(Record::WaitingWithoutTimer(_)) => (Record::Late(join.event.clone()), JoinOutcome::Late),
@@ -156,7 +159,13 @@ fn take_timer<S: Store>(
         Ok(None) | Err(Stop::Refused(_)) => return Ok(None),
         Err(failed) => return Err(failed),
     };
-    let Some(position) = ids::position_of(tx, queue, key)? else { return Ok(None) };
+    let position = match then.timer {
+        Some(position) => chunk::at(&tx.rows, queue, position)?.map(|_| position),
+        // It never had a timer.
+        None if then.epoch.is_some() => None,
+        None => ids::position_of(tx, queue, key)?,
+    };
+    let Some(position) = position else { return Ok(None) };
     for sub in tx.queue(queue)?.subs.clone() {
         // Ticks are about to scan it.
         if position >= tx.sub(SubId { queue, sub })?.seen_end(u64::MAX) {

@@ -6,7 +6,7 @@ use quorate_terms::partitions;
 
 use crate::command::{Cargo, Join, Parcel};
 use crate::error::Stop;
-use crate::joins::Continuation;
+use crate::joins::{Continuation, Joining};
 use crate::message::{Header, Message, attributes};
 use crate::names::Name;
 use crate::ops::messages::Messages;
@@ -90,17 +90,14 @@ impl Home {
         Ok(plan?.carry_out(tx)?)
     }
 
-    /// [`Self::publish`] without the byte quota, which the name has passed when it began.
+    /// [`Self::publish`] without the byte quota.
     pub(super) fn publish_exempt<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
         queue: &str,
         message: &Message,
     ) -> Result<(), Stop> {
-        tx.is_exempt = true;
-        let published = self.publish(tx, queue, message);
-        tx.is_exempt = false;
-        published
+        Joining::Exempt.during(tx, |tx| self.publish(tx, queue, message))
     }
 
     /// Publishes a message. If the step is accepted and the queue cannot take it now, it waits in an outbox.

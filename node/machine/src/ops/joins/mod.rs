@@ -20,7 +20,7 @@ pub(super) use self::removal::{before_write, cancel_waiter, may_delete_record};
 use super::put::{self, Writer};
 use crate::command::{Cargo, Join, JoinKind, JoinOutcome, Parcel, Put, Transact};
 use crate::error::Stop;
-use crate::joins::{self, Found, Record, Rejection};
+use crate::joins::{self, Found, Joining, Record, Rejection};
 use crate::message::Message;
 use crate::names::{KvKey, Name};
 use crate::reply::{Placed, Refusal, Transacted};
@@ -58,7 +58,7 @@ pub(super) fn apply<S: Store>(
         Found::Nothing if join.home != here.partition && !stays => {
             (JoinOutcome::Relayed, relay(tx, &here, join)?)
         }
-        found => decide(tx, &mut here, join, found)?,
+        found => Joining::Yes.during(tx, |tx| decide(tx, &mut here, join, found))?,
     };
     let nth = (command.publish.len() + index) as u32;
     done.published.extend(here.published.map(|placed| Placed { nth, ..placed }));
@@ -134,7 +134,7 @@ fn send<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, to: Transit, join: &Join) 
         Parcel { lengths: vec![encoded.len() as u32], messages: encoded.into(), ..Parcel::default() };
     // A timeout's message has no place in the order of the steps.
     let key = if join.kind() == JoinKind::Timeout { Bytes::new() } else { decode(join.message.clone()).key };
-    let lane = joins::lane(&join.queue, &key);
+    let lane = if join.removes { joins::removal_lane(&join.key) } else { joins::lane(&join.queue, &key) };
     transit::push(tx, namespace, to, StoredParcel { parcel, lane, ..StoredParcel::default() }).map(drop)
 }
 
@@ -169,7 +169,7 @@ pub(super) fn take_relayed<S: Store>(
     validate::join(join).or_else(|refusal| if is_too_long(&refusal) { Ok(()) } else { Err(refusal) })?;
     let mut home = Home::new(id, namespace, true);
     let found = joins::read(&tx.rows, id, KvKey::of(&join.key)?)?;
-    let reason = match tx.whole(|tx| decide(tx, &mut home, join, found)) {
+    let reason = match tx.whole(|tx| Joining::Yes.during(tx, |tx| decide(tx, &mut home, join, found))) {
         Err(Stop::Refused(Refusal::Invalid { field: STEP_FIELD, problem })) => problem.to_string(),
         decided => return decided.map(drop),
     };

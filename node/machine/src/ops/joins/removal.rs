@@ -1,4 +1,4 @@
-//! Deletes a name or cancels a waiter, also from a partition that has only relayed its steps.
+//! Deletes a name or cancels a waiter, also from a partition that does not have the record.
 
 use quorate_terms::joins::{EVENT_PREFIX, FAN_IN_PREFIX};
 
@@ -24,7 +24,7 @@ pub(in crate::ops) fn may_delete_record(put: &Put) -> bool {
     put.delete && (put.key.starts_with(FAN_IN_PREFIX) || put.key.starts_with(EVENT_PREFIX))
 }
 
-/// Before a client's write. Deleting a name where its steps ran frees it, as it does without partitions.
+/// Before a client's write. Deleting a name in any partition frees it, as it does without partitions.
 pub(in crate::ops) fn before_write<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,
@@ -34,20 +34,11 @@ pub(in crate::ops) fn before_write<S: Store>(
     if tx.version < JOINS || !may_delete_record(put) {
         return Ok(());
     }
-    let key = KvKey::of(&put.key)?;
-    if let Found::Record(record) = joins::read(&tx.rows, id, key)? {
-        return events::detach_waiter(tx, id, &put.key, &record);
+    match joins::read(&tx.rows, id, KvKey::of(&put.key)?)? {
+        Found::Record(record) => events::detach_waiter(tx, id, &put.key, &record),
+        Found::Nothing => relay(tx, id, namespace, &put.key, ""),
+        Found::Other => Ok(()),
     }
-    if !joins::is_relayed(&tx.rows, id, key)? {
-        return Ok(());
-    }
-    // Each needs an earlier step, which the outbox's limit has admitted.
-    Ok(send(
-        tx,
-        id,
-        to_first(id, namespace),
-        &Join { key: put.key.clone(), removes: true, ..Join::default() },
-    )?)
 }
 
 /// Cancels a waiter that has no timer here. Returns whether that is all there is to do. Only a cancel that
@@ -63,18 +54,13 @@ pub(in crate::ops) fn cancel_waiter<S: Store>(
     }
     let Ok(key) = KvKey::of(&command.id) else { return Ok(false) };
     let id = queue.namespace;
-    if command.if_delayed && joins::is_relayed(&tx.rows, id, key)? {
-        let to = to_first(id, namespace);
-        transit::check_room(tx, id, &to)?;
-        let join =
-            Join { key: command.id.clone(), queue: command.queue.clone(), removes: true, ..Join::default() };
-        send(tx, id, to, &join)?;
-        return Ok(false);
+    if command.if_delayed && matches!(joins::read(&tx.rows, id, key)?, Found::Nothing) {
+        return relay(tx, id, namespace, &command.id, &command.queue).map(|()| false);
     }
     let epoch = joins::epoch(queue, tx.queue(queue)?);
-    let Some(then) = joins::untimed_waiter(&tx.rows, queue, &command.queue, epoch, &command.id)? else {
-        return Ok(false);
-    };
+    let waiter = joins::untimed_waiter(&tx.rows, queue, &command.queue, epoch, &command.id)?;
+    let Some(mut then) = waiter.filter(|then| then.cancelled_ms.is_none()) else { return Ok(false) };
+    then.cancelled_ms = Some(tx.now_ms);
     write(tx, id, &command.id, &Record::Waiting(then.due_at(0)), 0, Writer::Join { needs_quota: false })?;
     Ok(true)
 }
@@ -82,8 +68,12 @@ pub(in crate::ops) fn cancel_waiter<S: Store>(
 /// Applies a relayed deletion or cancel.
 pub(super) fn take<S: Store>(tx: &mut Tx<'_, S>, namespace: &str, join: &Join) -> Result<(), Stop> {
     let key = join.key.clone();
+    let id = lookup::namespace(&tx.rows, namespace)?;
+    // The name may be that of an ordinary key or message here.
+    if !matches!(joins::read(&tx.rows, id, KvKey::of(&key)?)?, Found::Record(_)) {
+        return Ok(());
+    }
     if join.queue.is_empty() {
-        let id = lookup::namespace(&tx.rows, namespace)?;
         let delete = Put { key, delete: true, ..Put::default() };
         before_write(tx, id, namespace, &delete)?;
         return put::put(tx, id, &delete).map(drop);
@@ -98,6 +88,13 @@ pub(super) fn take<S: Store>(tx: &mut Tx<'_, S>, namespace: &str, join: &Join) -
     }
 }
 
-fn to_first(id: u32, namespace: &str) -> Transit {
-    Transit { cargo: Cargo::Joins.into(), ..Home::new(id, namespace, false).outbox() }
+/// Sends a removal to partition 0, unless this is that one.
+fn relay<S: Store>(tx: &mut Tx<'_, S>, id: u32, namespace: &str, key: &str, queue: &str) -> Result<(), Stop> {
+    let here = Home::new(id, namespace, false);
+    if here.partition == 0 {
+        return Ok(());
+    }
+    let to = Transit { cargo: Cargo::Joins.into(), ..here.outbox() };
+    transit::check_room(tx, id, &to)?;
+    Ok(send(tx, id, to, &Join { key: key.into(), queue: queue.into(), removes: true, ..Join::default() })?)
 }

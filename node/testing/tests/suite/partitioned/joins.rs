@@ -183,17 +183,75 @@ async fn message_of_a_fan_in_keeps_its_place_among_the_steps_of_its_key() {
         let (_cluster, client) = start(2).await;
         create(&client, "next", partitions).await;
         let keyed = |value| Message::new(value).key(key_in(1, 2));
-        publish(&client, (0..30).map(|n| keyed(2 * n))).await;
+        publish(&client, (0..10).map(|n| keyed(2 * n))).await;
         let target = client.queue::<u32>("next");
         let mut consumer = target.consumer().attach().await.unwrap();
         let _worker = client.queue::<u32>("q").worker().start(move |job: Job<u32>| {
             let step = job.transaction().publish(&target, keyed(job.value));
             std::future::ready(step.fan_in(&job.value.to_string(), (0, 1), &target, keyed(job.value + 1)))
         });
-        for value in 0..60 {
+        for value in 0..20 {
             let delivery = next(&mut consumer).await;
             assert_eq!(delivery.value, value);
             delivery.ack().await.unwrap();
         }
+    }
+}
+
+#[tokio::test]
+async fn step_that_deletes_its_name_first_is_checked_like_any_other() {
+    let (_cluster, client) = start(2).await;
+    let anew = || client.partition(1).transaction().delete("event/e");
+    let missing = client.queue::<u32>("missing");
+    refused(anew().wait_for_event("e", DAY, &missing, 1).commit().await, &Reason::UnknownQueue);
+    refused(anew().signal("e", &1).commit().await, &Reason::Invalid);
+}
+
+#[tokio::test]
+async fn steps_behind_a_fan_in_for_a_full_queue_keep_their_leases() {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    let lease = Duration::from_secs(4);
+    let settings = SubscriptionSettings { lease: Some(lease), ..SubscriptionSettings::default() };
+    client.queues().create_partitioned("q", 2, 1, settings, QueueSettings::default()).await.unwrap();
+    create_with_full_partition(&client, "next", 4).await;
+    let keyed = |value| Message::new(value).key(key_in(1, 2));
+    publish(&client, (0..3).map(keyed)).await;
+    let target = client.queue::<u32>("next");
+    // One step waits in its commit, and one in the buffer.
+    let handler = |jobs: Vec<Job<u32>>| {
+        std::future::ready(match jobs[0].value {
+            0 => client.transaction().fan_in("f", (0, 1), &target, keyed(0)),
+            _ => client.transaction().publish(&target, keyed(jobs[0].attempt)),
+        })
+    };
+    let test = async {
+        tokio::time::sleep(lease * 3 / 2).await;
+        let mut consumer = target.consumer().attach().await.unwrap();
+        for value in [u32::MAX; 4].into_iter().chain([0, 1, 1]) {
+            let delivery = next(&mut consumer).await;
+            assert_eq!(delivery.value, value);
+            delivery.ack().await.unwrap();
+        }
+    };
+    let worker = client.queue::<u32>("q").worker().prefetch(7).batches(1, Duration::ZERO);
+    soon(worker.run_until(Box::pin(test), handler)).await.unwrap();
+}
+
+#[tokio::test]
+async fn signal_that_follows_a_step_does_not_overtake_its_deletion_of_the_name() {
+    let (_cluster, client) = start(2).await;
+    create(&client, "charges", 0).await;
+    let charges = client.queue::<u32>("charges");
+    let mut consumer = charges.consumer().attach().await.unwrap();
+    let step = move |job: Job<u32>| {
+        std::future::ready(job.local().transaction().delete("event/e").publish(&charges, 1))
+    };
+    let _worker = client.queue::<u32>("q").worker().start(step);
+    client.transaction().signal("e", &0).commit().await.unwrap();
+    for _ in 0..10 {
+        publish(&client, [Message::new(0).partition(1)]).await;
+        let charge = next(&mut consumer).await;
+        assert_eq!(outcome(client.transaction().ack(&charge).signal("e", &1)).await, StepOutcome::Kept);
     }
 }

@@ -1,0 +1,90 @@
+//! Deletes the names of fan-ins and events, and cancels waiters, from any partition.
+
+use prost::Message as _;
+use quorate_machine::command::{Cancel, Cargo, Join, Put};
+use quorate_machine::message::Message;
+use quorate_machine::reply::Refusal;
+
+use super::Home;
+use super::record::{Record, text};
+use crate::fields;
+use crate::naive::Naive;
+use crate::namespaces::path;
+use crate::partitions::{Parcel, Placing, Way, partition};
+
+impl Naive {
+    fn record_at(&self, namespace: &str, key: &str) -> Option<Record> {
+        self.kv.get(&path(namespace, key)).and_then(Record::of)
+    }
+
+    /// Leaves a removal to partition 0, unless the key holds something here.
+    fn relay_removal(&mut self, namespace: &str, key: &str, queue: &str) -> Result<(), Refusal> {
+        let is_vacant = !self.kv.contains_key(&path(namespace, key))
+            || self.record_at(namespace, key).is_some_and(|record| record.kind == "relayed");
+        if self.has_joins && is_vacant && partition(namespace) > 0 {
+            let join = Join { key: key.into(), queue: queue.into(), removes: true, ..Join::default() };
+            let way = Way::to_first(namespace, Cargo::Joins, "");
+            self.check_outbox(&way)?;
+            self.send_parcel(Parcel::new(way, vec![join.encode_to_vec().into()]));
+        }
+        Ok(())
+    }
+
+    pub(super) fn take_removal(&mut self, namespace: &str, join: &Join) -> Result<(), Refusal> {
+        let Join { key, queue, .. } = join.clone();
+        if self.record_at(namespace, &key).is_none() {
+            Ok(())
+        } else if queue.is_empty() {
+            let put = Put { key, delete: true, ..Put::default() };
+            self.before_write(namespace, &put)?;
+            self.put(namespace, &put, false, false).map(drop)
+        } else if self.queues.contains_key(&path(namespace, &queue)) {
+            self.cancel(namespace, &Cancel { queue, id: key, if_delayed: true, ..Cancel::default() })
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Deleting a record leaves its waiter as a delayed message in its own partition.
+    pub(crate) fn before_write(&mut self, namespace: &str, put: &Put) -> Result<(), Refusal> {
+        if !put.delete || !["fan-in/", "event/"].iter().any(|prefix| put.key.starts_with(prefix)) {
+            return Ok(());
+        }
+        self.relay_removal(namespace, &put.key, "")?;
+        let Some(Record { kind, body }) = self.record_at(namespace, &put.key) else { return Ok(()) };
+        let Some(due_ms @ 1..) = body["due_ms"].as_u64() else { return Ok(()) };
+        let mut home = Home::new(namespace, true);
+        let message = match kind.as_str() {
+            "waiting" => self.take_timer(&home, &body, &put.key)?,
+            _ => self.kept_message(&home, &body),
+        };
+        let Some(message) = message else { return Ok(()) };
+        let delay_ms = due_ms.saturating_sub(self.now_ms);
+        let placing = std::mem::replace(&mut self.transit.placing, Placing::Passing);
+        let published =
+            self.publish_decided(&mut home, text(&body["queue"]), &Message { delay_ms, ..message });
+        self.transit.placing = placing;
+        published
+    }
+
+    /// Returns whether the cancel has ended a waiter without a timer.
+    pub(crate) fn cancel_waiter(&mut self, namespace: &str, cancel: &Cancel) -> Result<bool, Refusal> {
+        if cancel.position != 0 || !cancel.id.starts_with("event/") || fields::key(&cancel.id).is_err() {
+            return Ok(false);
+        }
+        if cancel.if_delayed {
+            self.relay_removal(namespace, &cancel.id, &cancel.queue)?;
+        }
+        let Some(Record { kind, mut body }) = self.record_at(namespace, &cancel.id) else { return Ok(false) };
+        let home = Home::new(namespace, true);
+        if kind != "waiting_without_timer"
+            || body["queue"] != cancel.queue
+            || self.kept_message(&home, &body).is_none()
+        {
+            return Ok(false);
+        }
+        body["due_ms"] = 0.into();
+        body["cancelled_ms"] = self.now_ms.into();
+        self.write_record(&home, &cancel.id, &Record::new("waiting", body), 0, false).map(|_| true)
+    }
+}

@@ -1,0 +1,145 @@
+//! Fan-ins and events together with limits, quotas, cancels and reused names.
+
+use super::*;
+
+#[test]
+fn name_that_is_deleted_in_any_partition_can_be_used_again() {
+    let mut cluster = start();
+    for at in [2, 3] {
+        let mut again = steps(at, [child(0, 1, "jobs")]);
+        again.put.push(Put { key: "fan-in/f".into(), delete: true, ..Put::default() });
+        cluster.ok(at, again);
+        cluster.drain();
+    }
+    assert_eq!(cluster.ready("jobs").len(), 2);
+}
+
+fn cancel(at: u32, if_delayed: bool) -> Op {
+    let cancel = Cancel { queue: "parts".into(), id: "event/e".into(), if_delayed, ..Cancel::default() };
+    Transact { cancel: vec![cancel], ..steps(at, []) }.into()
+}
+
+#[test]
+fn waiters_of_other_partitions_do_not_use_the_limits_of_partition_0() {
+    let mut cluster = start();
+    cluster.define(set_limit("parts", 1));
+    for at in 1..4 {
+        assert_eq!(cluster.step(0, wait(&at.to_string(), "parts", at)), Kept);
+    }
+    cluster.ok(0, transact("", "parts", &assigned(0, "x")));
+    let status = read::current_status(cluster.store(0), &bound(0), ("parts", ""), "event/1");
+    assert_eq!(status.expect("the queue").map(|it| it.message.state), Some(read::State::Delayed));
+    assert_eq!(cluster.step(0, signal("1")), Delivered);
+    cluster.pass_time(TIMEOUT_MS);
+    assert_eq!(cluster.ready("parts"), ["0 x -", "1 w 1", "2 w no event", "3 w no event"]);
+}
+
+#[test]
+fn waiter_with_or_without_a_timer_ends_with_a_cancel_a_purge_or_its_queue() {
+    let purge = Purge { namespace: bound(0), name: "parts".into() };
+    let endings = [(0, cancel(0, false)), (2, cancel(2, true)), (0, purge.into()), (0, delete("parts"))];
+    for (at, ending) in endings {
+        for (limit, waited_ms) in [(0, 0), (9, 0), (9, TIMEOUT_MS)] {
+            let mut cluster = start();
+            if limit > 0 {
+                cluster.define(set_limit("parts", limit));
+            }
+            cluster.step(1, wait("e", "parts", 1));
+            cluster.ok(at, ending.clone());
+            cluster.drain();
+            if ending == delete("parts") {
+                cluster.define(partitioned(plain("parts"), 4));
+            }
+            cluster.pass_time(waited_ms);
+            assert_eq!(cluster.step(0, signal("e")), Late, "{ending:?}");
+            assert!(cluster.ready("parts").is_empty(), "{ending:?}");
+        }
+    }
+}
+
+#[test]
+fn signals_and_timeouts_need_no_quota() {
+    let mut cluster = start();
+    cluster.ok(0, steps(0, [wait("a", "jobs", 0), wait("b", "parts", 1), timeout(2, "jobs")]));
+    let quotas = Some(Quotas { bytes: 1, ..Quotas::default() });
+    cluster.ok(0, PutNamespace { name: "default".into(), revision: 1, quotas });
+    assert_eq!(["a", "b"].map(|name| cluster.step(0, signal(name))), [Delivered; 2]);
+    cluster.pass_time(TIMEOUT_MS);
+    assert_eq!(cluster.ready("jobs").len(), 2);
+}
+
+#[test]
+fn children_of_a_begun_fan_in_need_no_quota() {
+    for last in [0, 2] {
+        let mut cluster = start();
+        cluster.step(0, child(0, 2, "jobs"));
+        for (at, name) in [(0, "default"), (1, "default@1"), (2, "default@2")] {
+            let quotas = Some(Quotas { bytes: 1, ..Quotas::default() });
+            cluster.ok(at, PutNamespace { name: name.into(), revision: 1, quotas });
+        }
+        cluster.step(last, child(1, 2, "parts"));
+        assert_eq!(cluster.ready("parts"), ["1 d -"]);
+    }
+}
+
+#[test]
+fn next_waiter_of_a_name_is_no_duplicate_of_the_unfinished_one() {
+    for at in [0, 1] {
+        let mut cluster = start();
+        for is_signalled in [true, true, false] {
+            let mut again = steps(at, [wait("e", "parts", at)]);
+            again.put.push(Put { key: "event/e".into(), delete: true, ..Put::default() });
+            cluster.ok(at, again);
+            cluster.drain();
+            assert!(!is_signalled || cluster.step(0, signal("e")) == Delivered);
+        }
+        cluster.pass_time(TIMEOUT_MS);
+        assert_eq!(cluster.ready("parts"), ["1", "1", "no event"].map(|header| format!("{at} w {header}")));
+    }
+}
+
+#[test]
+fn full_queue_gets_only_a_share_of_the_outbox_for_steps() {
+    let mut cluster = start();
+    cluster.ok(0, transact("", "jobs", &assigned(0, "x")));
+    cluster.ok(0, set_limit("jobs", 1));
+    let message = Message { body: vec![0; 9 << 20].into(), ..Message::default() }.encode_to_vec().into();
+    cluster.step(1, Join { key: "fan-in/large".into(), message, ..child(0, 1, "jobs") });
+    let fits = |queue| read::check_join(cluster.store(0), &bound(0), &child(0, 1, queue)).is_ok();
+    assert_eq!(["jobs", "parts"].map(fits), [false, true]);
+}
+
+#[test]
+fn waiter_whose_key_is_deleted_times_out_in_its_own_partition() {
+    for (at, is_limited) in [(0, false), (1, true)] {
+        let mut cluster = start();
+        if is_limited {
+            cluster.define(set_limit("parts", 9));
+        }
+        cluster.step(at, wait("e", "parts", 1));
+        cluster.ok(at, deletion(at, "event/e"));
+        cluster.drain();
+        assert!(cluster.ready("parts").is_empty());
+        cluster.pass_time(TIMEOUT_MS);
+        assert_eq!(cluster.ready("parts"), ["1 w no event"]);
+    }
+}
+
+#[test]
+fn signal_finds_its_timer_although_the_previous_message_arrives_after_that() {
+    let mut cluster = start();
+    cluster.step(0, wait("e", "parts", 0));
+    cluster.ok(1, steps(1, [signal("e")]));
+    cluster.ok(1, Transact { joins: vec![wait("e", "parts", 0)], ..deletion(1, "event/e") });
+    cluster.drain();
+    assert_eq!(cluster.step(0, signal("e")), Delivered);
+}
+
+#[test]
+fn copy_of_a_waiter_that_a_client_publishes_is_deduplicated() {
+    let mut cluster = start();
+    cluster.ok(0, steps(0, [signal("e"), wait("e", "jobs", 0)]));
+    let woken = cluster.messages(0, "jobs");
+    cluster.ok(0, transact("", "jobs", &woken));
+    assert_eq!(cluster.ready("jobs").len(), 1);
+}
