@@ -188,7 +188,7 @@ impl Settles {
         shared.synced(at, settled.now_ms);
         let over = items.iter().filter(|item| item.outcome != v1::Outcome::Extend);
         let tokens: Vec<u64> = over.map(|item| item.token).collect();
-        let (mut done, mut extended) = (0, BTreeMap::new());
+        let (mut done, mut extended) = (0, Vec::new());
         shared.revoke_with(&settled.revoked);
         let refused = refused_of(&items, &settled.refused);
         for item in items {
@@ -199,7 +199,8 @@ impl Settles {
             match item.outcome {
                 v1::Outcome::Extend if result.is_ok() => {
                     let due = Due::extended(item.asked, Duration::from_millis(item.delay_ms));
-                    extended.insert(item.token, (due, item, result));
+                    // A lease may be extended twice in one settle, and each caller needs its answer.
+                    extended.push((due, item));
                     continue;
                 }
                 v1::Outcome::Extend => {}
@@ -209,8 +210,8 @@ impl Settles {
         }
         // Who waits for an extension sees it.
         if !extended.is_empty() {
-            shared.extended(&extended.iter().map(|(token, (due, ..))| (*token, *due)).collect());
-            extended.into_values().for_each(|(_, item, result)| finish(item, result, shared));
+            shared.extended(&extended.iter().map(|(due, item)| (item.token, *due)).collect());
+            extended.into_iter().for_each(|(_, item)| finish(item, Ok(()), shared));
         }
         shared.settled(done);
         shared.let_go_all(tokens.into_iter());

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::{maybe_done, select_all};
+use futures::future::{join_all, maybe_done, select_all};
 use quorate_terms::limits::SETTLE_MESSAGES_MAX;
 use tokio::time::{Instant, MissedTickBehavior, timeout_at};
 use tracing::Instrument as _;
@@ -17,7 +17,7 @@ use super::job::{Ending, Job};
 use super::rate_limit::RateLimiter;
 use super::reruns::{Races, Reruns};
 use super::run::{RENEWAL_MIN, Run, await_cancelled};
-use super::stalls::{Stalls, keeping};
+use super::stalls::Stalls;
 use super::timeout;
 use super::{Worker, attach};
 use crate::codec::Codec;
@@ -294,6 +294,19 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     }
 }
 
+/// Renews the leases of waiting messages during `work`.
+async fn keeping<T, R>(waiting: &[Arc<Delivery<T>>], work: impl Future<Output = R>) -> R {
+    let renew = async {
+        join_all(waiting.iter().map(|delivery| delivery.while_held(pending::<()>()))).await;
+        pending().await
+    };
+    tokio::select! {
+        biased;
+        done = work => done,
+        never = renew => never,
+    }
+}
+
 /// Releases messages, which are handled one at a time if they return to this worker.
 fn release<T>(reruns: &Reruns, batch: &[Arc<Delivery<T>>]) {
     // The last first, or releasing one would revoke those behind it.
@@ -309,7 +322,9 @@ async fn commit_watched<T>(
     stalls: Stalls,
     reruns: Arc<Reruns>,
 ) -> Option<String> {
-    let (refused, stall) = stalls.watch(&batch, std::pin::pin!(commit(transaction, &batch))).await;
+    let renewed = if batch[0].partition().is_some() { &batch[..] } else { &[] };
+    let mut commit = Box::pin(keeping(renewed, commit(transaction, &batch)));
+    let (refused, stall) = stalls.watch(&batch, commit.as_mut()).await;
     if refused.is_some() && stall.is_some() {
         release(&reruns, &batch);
         return None;

@@ -128,9 +128,10 @@ impl<T> Handling<T> {
         None
     }
 
-    /// A fan-in may take many rounds, so the lease is renewed meanwhile.
+    /// A fan-in may take many rounds, and a partition may wait for another, so the lease is then renewed.
     async fn try_commit(&self, transaction: &mut Transaction) -> Result<(), Error> {
-        let takes_rounds = !transaction.parts.joins.is_empty();
+        let may_take_long =
+            !transaction.parts.joins.is_empty() || self.message.delivery.partition().is_some();
         let renew = async {
             let _ = self.message.delivery.while_held(pending::<()>()).await; // the commit reports a loss
             pending().await
@@ -138,7 +139,7 @@ impl<T> Handling<T> {
         tokio::select! {
             biased;
             done = transaction.respond() => done.map(|done| warn_if_late(&done)),
-            never = renew, if takes_rounds => never,
+            never = renew, if may_take_long => never,
         }
     }
 

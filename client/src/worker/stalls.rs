@@ -3,13 +3,12 @@
 //! A step whose commit takes long lends its handler to the other partitions. It keeps its lease and its key,
 //! and still counts towards the concurrency in its own partition, whose local keys it may be about to write.
 
-use std::future::{Future, pending, poll_fn};
+use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use futures::future::join_all;
 use parking_lot::Mutex;
 use quorate_simpoint::{Bug, planted};
 use tokio::sync::watch;
@@ -51,13 +50,12 @@ impl Stalls {
         if first.partition().is_none() || first.renewal().is_none() || planted(Bug::TransitHoldsHandler) {
             return (commit.await, None);
         }
-        if let Ok(result) = tokio::time::timeout(STALLED_AFTER.min(first.lease_left() / 2), &mut commit).await
-        {
+        if let Ok(result) = tokio::time::timeout(STALLED_AFTER, &mut commit).await {
             return (result, None);
         }
         let stall = Stall { count: self.count.clone(), _leases: first.stall(batch.len(), self.concurrency) };
         self.count.send_modify(|count| *count += 1);
-        (Box::pin(keeping(batch, commit)).await, Some(stall))
+        (commit.await, Some(stall))
     }
 }
 
@@ -98,18 +96,5 @@ impl Background {
     pub(super) async fn finish(&self) {
         let mut tasks = std::mem::take(&mut *self.0.lock());
         while tasks.join_next().await.is_some() {}
-    }
-}
-
-/// Renews the leases of waiting messages during `work`.
-pub(super) async fn keeping<T, R>(waiting: &[Arc<Delivery<T>>], work: impl Future<Output = R>) -> R {
-    let renew = async {
-        join_all(waiting.iter().map(|delivery| delivery.while_held(pending::<()>()))).await;
-        pending().await
-    };
-    tokio::select! {
-        biased;
-        done = work => done,
-        never = renew => never,
     }
 }

@@ -125,7 +125,11 @@ async fn closing_does_not_wait_for_a_partition_that_went_down_after_it_was_used(
 #[tokio::test]
 async fn steps_that_wait_for_their_own_full_partition_do_not_stop_the_others() {
     for prefetch in [0, 5] {
-        let (_cluster, client) = start(2).await;
+        let cluster = TestCluster::start().await;
+        let client = cluster.client();
+        let lease = Duration::from_secs(6);
+        let settings = SubscriptionSettings { lease: Some(lease), ..SubscriptionSettings::default() };
+        client.queues().create_partitioned("q", 2, 1, settings, QueueSettings::default()).await.unwrap();
         create_with_full_partition(&client, "next", 8).await;
         fill(&client, 2, 16).await;
         let target = client.queue::<u32>("next");
@@ -138,7 +142,7 @@ async fn steps_that_wait_for_their_own_full_partition_do_not_stop_the_others() {
         });
         until(async || length(&client.partition(0), "next").await == 8).await;
         assert_eq!(length(&client.partition(1), "q").await, 8);
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        tokio::time::sleep(lease).await; // it is renewed meanwhile
         assert_eq!(runs.load(Ordering::Relaxed), 9, "the concurrency still holds within a partition");
 
         client.queues().purge("next").await.unwrap();

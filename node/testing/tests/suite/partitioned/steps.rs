@@ -53,3 +53,12 @@ async fn reply_reaches_the_requester_in_any_partition() {
         refused(client.transaction().reply(&delivery, &1).commit().await, &Reason::CrossPartition);
     }
 }
+
+#[tokio::test]
+async fn two_extensions_of_a_lease_at_once_both_succeed() {
+    let (_cluster, client) = start(2).await;
+    fill(&client, 2, 1).await;
+    let mut consumer = attach(&client, 8).await;
+    let delivery = next(&mut consumer).await;
+    tokio::try_join!(delivery.extend(PATIENCE), delivery.extend(PATIENCE)).unwrap();
+}
