@@ -249,16 +249,28 @@ fn open_dir(config: &Config, parts: &Components) -> Result<DataDir, StartError> 
 /// Lets the node count as ready once its replicas have what was committed when it came back.
 async fn say_when_up_to_date(base: Base, dir: DataDir, first: Option<Shard>, keeper: Keeper) {
     let directory = base.service.directory();
+    let note_pod = || pod::note(&dir, base.config.pod_uid.as_deref());
     match &first {
+        // It learned of its removal before. As the only voter of its own history, it would not ask again.
+        Some(first) if left_out::is_marked(dir.path()) => return first.replica.end_as_removed(),
         Some(first) => {
             cluster::caught_up(first.replica.me(), &first.replica, &base.parts.transport).await;
             directory.catalogue_with(first);
+            note_pod();
         }
         None => drop(directory.subscribe().wait_for(|known| known.revision > 0).await),
     }
-    pod::note(&dir, base.config.pod_uid.as_deref());
-    keeper.caught_up().await;
-    directory.mark_caught_up();
+    let ready = async {
+        keeper.caught_up().await;
+        directory.mark_caught_up();
+    };
+    if first.is_none() {
+        // Its stored catalogue does not show whether a data node was removed while it was down.
+        return futures::future::join(directory.await_confirmed().map(|()| note_pod()), ready)
+            .map(drop)
+            .await;
+    }
+    ready.await;
     let has_no_users = |first: Shard| read::revision_of(&first.state().read(), 0).is_ok_and(|it| it == 0);
     if base.config.first_token == Some(MISSING_TOKEN) && first.is_some_and(has_no_users) {
         tracing::error!(

@@ -167,6 +167,11 @@ fn new_pod_keeps_the_data_that_a_recovery_left_out() {
     run(&cluster, "queue create q").ok();
     cluster.node(1).start();
     cluster.node(1).wait_end(s(30)).fails(8, &["may hold the last copy"]);
+    // It needs no other member to remember that.
+    cluster.kill(0);
+    cluster.node(1).start();
+    cluster.node(1).wait_end(s(30)).fails(8, &["may hold the last copy"]);
+    cluster.restart(0);
 
     cluster.node(1).set_env(vec![("QUORATE_POD_UID".into(), "new".into())]);
     cluster.node(1).start();
@@ -174,6 +179,18 @@ fn new_pod_keeps_the_data_that_a_recovery_left_out() {
     cluster.restart(1);
     until_voters(&cluster, 2);
     assert!(cluster.nodes()[1].data_dir.join("aside-1/log").exists());
+}
+
+#[test]
+fn data_node_that_was_removed_while_it_was_down_rejoins_in_a_new_pod() {
+    let mut cluster = start(1, &[]);
+    pin(&cluster, place(&cluster, "shop"), [0, 1, 3]);
+    cluster.converge();
+    cluster.kill(3);
+    run(&cluster, "cluster remove n4").ok();
+    cluster.node(3).set_env(vec![("QUORATE_POD_UID".into(), "new".into())]);
+    cluster.node(3).start();
+    cluster.node(3).wait_end(s(60)).fails(1, &["restart the node"]);
 }
 
 #[test]

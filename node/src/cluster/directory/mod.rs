@@ -242,6 +242,11 @@ impl Directory {
         time.map_or_else(&self.0.setup.wall_ms, |time| time.likely_ms())
     }
 
+    /// Returns once the leader of shard 0 has counted this node as one of the cluster.
+    pub(crate) async fn await_confirmed(&self) {
+        drop(self.0.confirmed.subscribe().wait_for(Option::is_some).await);
+    }
+
     /// Whether a replica holds another cluster's data, which a reused data directory can contain.
     pub fn is_foreign(&self, shard: &Shard) -> bool {
         !is_listed(&self.catalogue(), shard)
