@@ -102,7 +102,8 @@ impl Service {
             let silent = shards.keys().zip(&others).find_map(|(id, other)| other.is_none().then_some(*id));
             answer = others.into_iter().flatten().find(|other| other.home.is_some()).unwrap_or(answer);
             if let Some(shard) = silent.filter(|_| answer.home.is_none() && join.kind() == JoinKind::Signal)
-                && read::may_have_old_joins(&served.shard.state().read(), namespace)?
+                && (answer.next == probe::MAY_BE_ELSEWHERE
+                    || read::may_have_old_joins(&served.shard.state().read(), namespace)?)
             {
                 return Err(Unavailable::ShardDown(shard).into());
             }
@@ -207,9 +208,14 @@ pub(super) async fn answer(shard: &Shard, command: &Relay) -> Result<RelayRespon
                 Some(home) => read::check_join(state, &bind(&command.namespace, home), &join),
                 None => Ok(()),
             };
-            let may_be_over =
-                has_first && home == Some(0) && read::may_join_be_over(state, &command.namespace, &join.key)?;
-            let next = if may_be_over { probe::MAY_BE_OVER } else { 0 };
+            let next = match home {
+                _ if !has_first => 0,
+                Some(0) if read::may_join_be_over(state, &command.namespace, &join.key)? => {
+                    probe::MAY_BE_OVER
+                }
+                None if read::may_have_old_joins(state, &command.namespace)? => probe::MAY_BE_ELSEWHERE,
+                _ => 0,
+            };
             Ok::<_, ReadError>((home, checked.map(|()| RelayResponse { next, ..RelayResponse::default() })))
         })
         .await?;

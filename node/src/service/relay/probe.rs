@@ -48,6 +48,8 @@ const BACKLOG: u64 = 7;
 pub(super) const MAY_BE_OVER: u64 = 8;
 /// No refusal: the shard is relaying the removal of the name.
 pub(super) const REMOVING: u64 = 9;
+/// No refusal: there is no record here, but one from before version 7 may be in any partition.
+pub(super) const MAY_BE_ELSEWHERE: u64 = 10;
 
 /// The routes of a transaction's subjects and exchanges.
 pub(in crate::service) type Routes = (Vec<SubjectRoute>, Vec<ExchangeRoute>);
