@@ -60,5 +60,5 @@ async fn two_extensions_of_a_lease_at_once_both_succeed() {
     fill(&client, 2, 1).await;
     let mut consumer = attach(&client, 8).await;
     let delivery = next(&mut consumer).await;
-    tokio::try_join!(delivery.extend(PATIENCE), delivery.extend(PATIENCE)).unwrap();
+    tokio::try_join!(delivery.extend(None), delivery.extend(None)).unwrap();
 }
