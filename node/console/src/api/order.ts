@@ -1,11 +1,12 @@
 // Everything about one order: its messages, its fan-ins and events, and the messages that wait for those events.
 import { EVENT_PREFIX, eventName, FAN_IN_PREFIX, joinOf, type Join } from '../lib/joins';
+import { keptMessage } from '../lib/kept';
 import { hasWord, isPartOf } from '../lib/words';
 import { asApiError, send } from './client';
 import { find, status, type Found } from './find';
 import { scoped } from './paths';
 import type { Query } from './reads';
-import type { Schemas } from './types';
+import type { Content, Schemas } from './types';
 
 /** Keys of each kind that are read to find the text inside a name. */
 const KEYS_MAX = 1000;
@@ -32,23 +33,27 @@ async function keys(prefix: string, limit: number, signal?: AbortSignal) {
   }
 }
 
-async function named(prefix: string, text: string, signal?: AbortSignal) {
+const mentions = ({ id, key, headers, body }: Content, text: string) =>
+  [id, key, ...Object.values(headers).flat()].includes(text) || hasWord(body ?? '', text);
+
+async function records(prefix: string, text: string, signal?: AbortSignal) {
   const all = await keys(prefix, KEYS_MAX, signal);
   // A narrower prefix reaches beyond that page, and may be all that the user's grant covers.
   const near = all && !all.more ? undefined : await keys(prefix + text, KEYS_MAX, signal);
-  const entries = [...(near?.entries ?? []), ...(all?.entries ?? [])].filter(
-    ({ key }) => key === text || isPartOf(key.slice(prefix.length), text),
-  );
-  return { entries, isCut: Boolean(all?.more || near?.more), isDenied: !all && !near };
+  const read = [...(near?.entries ?? []), ...(all?.entries ?? [])];
+  const byName = read.filter(({ key }) => key === text || isPartOf(key.slice(prefix.length), text));
+  const byMessage = read.filter((it) => {
+    const message = keptMessage(it);
+    return message && mentions(message, text);
+  });
+  return { entries: [...byName, ...byMessage], isCut: Boolean(all?.more || near?.more), isDenied: !all && !near };
 }
 
 /** The ids of waiters that the text names by their key, a header or their body. */
 function waitersIn({ subscriptions }: Found, text: string): string[] {
   return subscriptions
     .flatMap((it) => it.messages)
-    .filter(({ id, key, headers, body }) => {
-      return [id, key, ...Object.values(headers).flat()].includes(text) || hasWord(body ?? '', text);
-    })
+    .filter((it) => mentions(it, text))
     .flatMap(({ id }) => (id && eventName(id) !== undefined ? [id] : []));
 }
 
@@ -73,8 +78,8 @@ export function order(text: string, earlier?: Order): Query<Order> {
   async function load(signal?: AbortSignal): Promise<Order> {
     const [found, fanIns, events] = await Promise.all([
       search(text, earlier?.found, signal),
-      named(FAN_IN_PREFIX, text, signal),
-      named(EVENT_PREFIX, text, signal),
+      records(FAN_IN_PREFIX, text, signal),
+      records(EVENT_PREFIX, text, signal),
     ]);
     const guess = events.isDenied ? [EVENT_PREFIX + text] : [];
     const recorded = events.entries.filter(joinOf).map((it) => it.key);
