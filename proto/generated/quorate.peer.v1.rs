@@ -38,6 +38,9 @@ pub struct ReplicaReport {
     /// Disk space that a new replica needs.
     #[prost(uint64, tag = "6")]
     pub bytes: u64,
+    /// Where its positions and tokens continued after its last recovery, or 0.
+    #[prost(uint64, tag = "7")]
+    pub numbers_from: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportResponse {

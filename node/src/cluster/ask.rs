@@ -51,7 +51,7 @@ impl Ask {
         let (me, replica) = (&parts.me, &parts.replica);
         let membership = replica.membership();
         // What a node that was away knows of the addresses may be old, its own included.
-        let is_lost = membership.moved.contains(&me.node_id) || !replica.is_in_touch();
+        let is_lost = membership.moved.contains(&me.node_id) || !replica.is_in_touch() || parts.leads();
         let interval = if is_lost { TELL_INTERVAL } else { ASK_INTERVAL };
         if self.last.is_some_and(|last| last.elapsed() < interval) {
             return;

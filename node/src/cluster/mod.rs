@@ -63,6 +63,10 @@ struct Task {
 
 impl Task {
     async fn run(mut self, mut inbox: Inbox) {
+        if self.parts.replica.membership().target().len() == 1 {
+            // The only voter leads at once. If it was recovered, the cluster may have gone on without it.
+            self.ask.next(&self.parts).await;
+        }
         let mut interval = tokio::time::interval(LOOK_INTERVAL);
         interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {

@@ -9,6 +9,7 @@ mod restore_shards;
 mod stopped;
 
 pub use convert::convert;
+pub(crate) use recover::recover_above;
 pub use recover::{recover, recover_shard};
 pub(crate) use restore::restore_into;
 pub use restore::{Later, Restored, Until, restore};

@@ -1,9 +1,11 @@
 //! Disaster recovery: makes a stopped node the only member of its cluster.
 
 use quorate_machine::command::{Act, RecordAudit};
+use quorate_machine::read::NUMBERS_PER_MS;
 use quorate_raft::{Survivor, go_on_alone, known_as};
 use quorate_storage::{DataDir, shard_dirs};
 
+use super::restore::peer_of;
 use super::stopped::Stopped;
 use crate::components::Components;
 use crate::config::Config;
@@ -25,17 +27,28 @@ pub async fn recover(config: &Config, parts: &Components) -> Result<(), StartErr
 /// # Errors
 /// As [`recover`].
 pub async fn recover_shard(config: &Config, parts: &Components, shard: ShardId) -> Result<(), StartError> {
+    recover_above(config, parts, shard, 0).await
+}
+
+/// [`recover_shard`] that supersedes an earlier recovery, whose numbers began at `floor`.
+pub(crate) async fn recover_above(
+    config: &Config,
+    parts: &Components,
+    shard: ShardId,
+    floor: u64,
+) -> Result<(), StartError> {
     let dir = DataDir::open(&shard_dirs::path(&config.data_dir, shard))?;
     let node = Stopped::open_shard(&dir, shard, config, parts).await?;
-    let done = go_on(&node, parts.clock.now_ms()).await;
+    let done = go_on(&node, parts, parts.clock.now_ms().max(floor / NUMBERS_PER_MS + 1)).await;
     node.close().await;
     done
 }
 
-async fn go_on(node: &Stopped, wall_ms: u64) -> Result<(), StartError> {
+async fn go_on(node: &Stopped, parts: &Components, wall_ms: u64) -> Result<(), StartError> {
     node.catch_up()?;
     let id = node.identity.node_id;
-    let peer = known_as(&node.state, id)?;
+    // A new member may have its membership only in its log.
+    let peer = known_as(&node.state, id).unwrap_or_else(|_| peer_of(node, parts));
     let note = RecordAudit { act: Act::RecoverCluster.into(), subject: peer.name.clone(), done: true };
     Ok(go_on_alone(&node.log, &node.state, Survivor { id, peer, note, wall_ms, then: Vec::new() }).await?)
 }

@@ -130,7 +130,7 @@ pub(super) async fn begin(
 }
 
 /// Without addresses: a member writes them down when it starts.
-fn peer_of(node: &Stopped, parts: &Components) -> Peer {
+pub(super) fn peer_of(node: &Stopped, parts: &Components) -> Peer {
     let Identity { name, incarnation, .. } = node.identity.clone();
     Peer { name, incarnation, versions: parts.versions, ..Peer::default() }
 }

@@ -81,21 +81,59 @@ fn replica_that_a_recovery_left_out_is_set_aside_with_its_later_messages() {
 }
 
 #[test]
-fn recovered_replica_is_set_aside_if_the_former_majority_has_replaced_it() {
-    let mut cluster = start(3, &[]);
-    pin(&cluster, place(&cluster, "shop"), [3, 4, 5]);
-    [4, 5].into_iter().for_each(|index| cluster.kill(index));
-    recover(&cluster, " --shard 1");
-    run(&cluster, "queue create late --namespace shop --timeout 60s").ok();
-    cluster.kill(3);
-    [4, 5].into_iter().for_each(|index| cluster.node(index).start());
-    run(&cluster, "publish q x --namespace shop --timeout 60s").ok();
-    super::move_to(&cluster, 1, [2, 4, 5]);
+fn former_majority_of_a_data_shard_does_not_serve_while_the_recovered_node_is_down() {
+    for recovers_again in [false, true] {
+        let mut cluster = start(3, &[]);
+        pin(&cluster, place(&cluster, "shop"), [3, 4, 5]);
+        cluster.converge();
+        run(&cluster, "cluster rebalance --pause").ok();
+        [4, 5].into_iter().for_each(|index| cluster.kill(index));
+        recover(&cluster, " --shard 1");
+        run(&cluster, "publish q late --namespace shop --timeout 60s").ok();
+        let is_recorded =
+            || cluster.nodes().iter().any(|node| node.log_tail().contains("recorded a recovery"));
+        until("the catalogue has the recovery", s(60), || is_recorded().then_some(()));
+        cluster.kill(3);
+        [4, 5].into_iter().for_each(|index| cluster.node(index).start());
+        let aside = [3, 4, 5].map(|index| cluster.nodes()[index].data_dir.join("shards/1.aside-1"));
+        until("their leader is set aside", s(60), || aside.iter().find(|dir| dir.exists()));
 
-    cluster.restart(3);
-    let aside = cluster.nodes()[3].data_dir.join("shards/1.aside-1");
-    until("the replica is set aside", s(60), || aside.exists().then_some(()));
-    assert!(run(&cluster, &format!("inspect {}", aside.display())).ok().stdout.contains("late"));
+        if recovers_again {
+            recover(&cluster, " --shard 1");
+            assert_eq!(first_body(&cluster, "shop"), "");
+            cluster.restart(3);
+            until("the first recovery is set aside", s(60), || aside[0].exists().then_some(()));
+            let inspect = format!("inspect {} --namespace shop --queue q", aside[0].display());
+            assert!(run(&cluster, &inspect).ok().stdout.contains("late"));
+        } else {
+            cluster.restart(3);
+            assert_eq!(first_body(&cluster, "shop"), "late\n");
+        }
+    }
+}
+
+#[test]
+fn recovered_node_gives_way_if_shard_0_has_gone_on_without_it() {
+    for recovers_again in [false, true] {
+        let mut cluster = Cluster::start(3, &[]);
+        cluster.converge();
+        [1, 2].into_iter().for_each(|index| cluster.kill(index));
+        recover(&cluster, "");
+        run(&cluster, "queue create first --timeout 60s").ok();
+        cluster.kill(0);
+        cluster.node(1).start();
+        if recovers_again {
+            recover(&cluster, " --timeout 60s");
+        } else {
+            cluster.restart(2);
+            run(&cluster, "cluster remove n1 --timeout 60s").ok();
+        }
+        run(&cluster, "queue create second --timeout 60s").ok();
+
+        cluster.node(0).start();
+        cluster.node(0).wait_end(s(60)).fails(8, &["may hold the last copy"]);
+        run(&cluster, "queue show second").ok();
+    }
 }
 
 #[test]

@@ -95,6 +95,10 @@ pub struct ShardEntry {
     /// It lost all its replicas once, and was founded again on an operator's request.
     #[prost(bool, tag = "7")]
     pub was_lost: bool,
+    /// Where its numbers continued after its last recovery. A history with a lower value lacks that recovery.
+    /// Since version 7.
+    #[prost(uint64, tag = "8")]
+    pub numbers_from: u64,
 }
 
 /// A namespace that is stored in a data shard.

@@ -7,7 +7,7 @@ use crate::tables::{Table, key, time};
 /// Numbers go on at the microseconds since 1970. So they are above those of every earlier epoch, also of one
 /// of which this state knows nothing, unless that gave out a million a second all its life. JSON and
 /// databases keep them exactly until the year 2255.
-const PER_MS: u64 = 1000;
+pub const NUMBERS_PER_MS: u64 = 1000;
 /// Where the clock is of no help, so many numbers are left out: of a queue that takes 100,000 messages a
 /// second, those of eleven days.
 const LOST_MAX: u64 = 100_000_000_000;
@@ -26,13 +26,13 @@ pub fn numbers_after_loss(store: &impl Read, wall_ms: u64) -> Result<u64, StoreE
     each(store, Table::Namespace, |row: Namespace| note(of_ends(row.ends())))?;
     each(store, Table::Queue, |row: Queue| note(row.next_position.max(row.first_token)))?;
     each(store, Table::Sub, |row: Sub| note(row.next_token))?;
-    let by_clock = wall_ms.saturating_mul(PER_MS);
+    let by_clock = wall_ms.saturating_mul(NUMBERS_PER_MS);
     let clock_helps = by_clock > highest && wall_ms >= time::now_ms(store)?;
     Ok(if clock_helps { by_clock } else { by_clock.max(highest + LOST_MAX) })
 }
 
-/// No position below this is given out any more.
-pub(super) fn numbers_from(store: &impl Read) -> Result<u64, StoreError> {
+/// No position below this is given out any more. Every recovery raises it. Fails like the store.
+pub fn numbers_from(store: &impl Read) -> Result<u64, StoreError> {
     Ok(row::get::<Ids>(store, &key::ids())?.map_or(0, |ids| ids.numbers_from))
 }
 

@@ -244,6 +244,7 @@ pub(super) fn replica_report(shard: &Shard) -> ReplicaReport {
     // A leader without a majority can commit no move, so none must be planned.
     leadership.mine &= shard.replica.is_in_touch();
     let revision = read::catalogue_progress(&shard.state().read()).map_or(0, |copy| copy.complete);
+    let numbers_from = read::numbers_from(&shard.state().read()).unwrap_or(0);
     let settled_at = || {
         let membership = shard.replica.membership();
         Wanted::of(&shard.replica, &membership)
@@ -254,6 +255,7 @@ pub(super) fn replica_report(shard: &Shard) -> ReplicaReport {
         shard: shard.id(),
         cluster_id: Bytes::copy_from_slice(&shard.replica.me().cluster_id),
         revision,
+        numbers_from,
         leads_in: if leadership.mine { leadership.term } else { 0 },
         settled_at: leadership.mine.then(settled_at).flatten().unwrap_or(0),
         bytes: shard.replica.log().bytes() + shard.state().quota().used_bytes,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use quorate_machine::command::{Layout, ShardEntry};
 use quorate_machine::read;
+use quorate_machine::versions::JOINS;
 use quorate_raft::directory::ReplicaReport;
 use quorate_simpoint::{Bug, planted};
 use tokio::time::{Instant, sleep, timeout};
@@ -81,6 +82,11 @@ impl Planner {
             for Move { shard, from, to, .. } in directory.edit(|layout| Ok(self.advance(layout))).await? {
                 tracing::info!(shard, from, to, "moving a replica");
             }
+            for entry in &layout.shards {
+                if catalogue.layout.shard(entry.id).is_some_and(|old| old.numbers_from < entry.numbers_from) {
+                    tracing::info!(shard = entry.id, "recorded a recovery in the catalogue");
+                }
+            }
             self.changed_at = Instant::now();
         } else if self.is_warm() && self.changed_at.elapsed() >= SETTLE {
             let steps = View::reported(&directory, &layout, Some(self.leads_since)).hand_overs(&layout);
@@ -114,7 +120,11 @@ impl Planner {
                     founder.and_then(|one| one.report.replicas.iter().find(|it| it.shard == entry.id));
                 founded.inspect(|replica| entry.cluster_id.clone_from(&replica.cluster_id));
             }
-            if leader_of(entry, &heard).is_some_and(|(_, report)| report.settled_at == revision) {
+            let Some((_, report)) = leader_of(entry, &heard) else { continue };
+            if layout.version >= JOINS {
+                entry.numbers_from = report.numbers_from;
+            }
+            if report.settled_at == revision {
                 (entry.is_active, entry.from, entry.to) = (true, String::new(), String::new());
             }
         }
@@ -171,7 +181,7 @@ impl View {
     }
 }
 
-/// The node that leads a shard in the highest term, and its report.
+/// The node that leads a shard in the highest term since its last recovery, and its report.
 fn leader_of<'a>(
     entry: &ShardEntry,
     heard: &'a BTreeMap<String, Heard>,
@@ -180,5 +190,7 @@ fn leader_of<'a>(
     let replicas = up.flat_map(|(name, one)| one.report.replicas.iter().map(move |replica| (name, replica)));
     let leading = replicas
         .filter(|(_, it)| it.shard == entry.id && it.leads_in > 0 && it.cluster_id == entry.cluster_id);
-    leading.max_by_key(|(_, it)| it.leads_in)
+    leading
+        .filter(|(_, it)| it.numbers_from >= entry.numbers_from)
+        .max_by_key(|(_, it)| (it.numbers_from, it.leads_in))
 }
