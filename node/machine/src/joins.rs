@@ -325,7 +325,11 @@ impl Found {
 pub(crate) fn index_rows(namespace: u32, name: KvKey<'_>, value: &Value) -> Vec<Key> {
     let record = value.is_join.then(|| serde_json::from_slice::<Record>(&value.value).ok()).flatten();
     let Some(record) = record else { return Vec::new() };
-    let open = record.open_children().map(|children| key::open_fan_in(namespace, &children.queue, name));
+    let queue = match &record {
+        Record::Waiting(then) if then.due_ms != 0 => Some(&then.queue),
+        _ => record.open_children().map(|children| &children.queue),
+    };
+    let open = queue.map(|queue| key::open_join(namespace, queue, name));
     let timer = (record.due_ms() != 0).then(|| key::deadline_join(record.due_ms(), namespace, name));
     open.into_iter().chain(timer).collect()
 }

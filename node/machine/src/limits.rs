@@ -152,3 +152,5 @@ pub const ONWARD_QUESTION_MAX: usize = 4096;
 pub const JOIN_TIMER_MARGIN_MS: u64 = 5000;
 /// How long a timeout is postponed while a subscription has not scanned its timer.
 pub const JOIN_RETRY_MS: u64 = 20;
+/// Timers that one attempt to limit a queue withdraws, counted once for each subscription.
+pub const TIMERS_WITHDRAWN_MAX: usize = 256;

@@ -289,7 +289,8 @@ fn state(store: &impl Read, naive: &Naive, namespace: &str) -> Same {
     same("the state", &found, &expected)?;
     let mut keys: Vec<String> = expected.iter().map(|entry| entry.key.clone()).collect();
     keys.push("nothing is there".into());
-    same("the state, key by key", &read::kv(store, namespace, &keys).map_err(failed)?, &expected)
+    let pages: Result<Vec<_>, _> = keys.chunks(100).map(|keys| read::kv(store, namespace, keys)).collect();
+    same("the state, key by key", &pages.map_err(failed)?.concat(), &expected)
 }
 
 /// What each consumer of a subscription holds, in the order in which it got it.

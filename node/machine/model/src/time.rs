@@ -282,10 +282,21 @@ impl Naive {
 
     pub(crate) fn reschedule(&mut self, command: &Reschedule) -> Outcome {
         let now_ms = self.now_ms;
-        let queue = self.queue(&command.namespace, &command.queue)?;
+        self.queue(&command.namespace, &command.queue)?;
         if command.deliver_at_ms > now_ms + TEN_YEARS_MS {
             return Err(invalid("deliver_at_ms"));
         }
+        if command.position == 0
+            && self.reschedule_untimed(
+                &command.namespace,
+                &command.queue,
+                &command.id,
+                command.deliver_at_ms,
+            )?
+        {
+            return Ok(Reply::Done);
+        }
+        let queue = self.queue(&command.namespace, &command.queue)?;
         let (mut position, id) = (command.position, &command.id);
         if !id.is_empty() {
             if position > 0 {

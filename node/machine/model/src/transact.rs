@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
-    Cancel, Condition, IDEMPOTENCY_PREFIX, LeaseRange, Outcome as To, Permission, PublishTo, Put, Require,
-    Reschedule, Resource, SettleLease, SettleRange, Transact,
+    Cancel, Condition, IDEMPOTENCY_PREFIX, JoinKind, LeaseRange, Outcome as To, Permission, PublishTo, Put,
+    Require, Reschedule, Resource, SettleLease, SettleRange, Transact,
 };
 use quorate_machine::effect::{Effect, key_hash};
 use quorate_machine::message::{Message, attributes};
@@ -85,11 +85,16 @@ impl Naive {
         }
         for put in &command.put {
             fields::put(put)?;
+            if put.delete && command.joins.iter().any(|it| it.key == put.key && it.kind() == JoinKind::Signal)
+            {
+                done.versions.push(0);
+                continue;
+            }
             self.before_write(&command.namespace, put)?;
             done.versions.push(self.put(&command.namespace, put, false, true)?);
         }
         for (nth, join) in (command.publish.len() as u32..).zip(&command.joins) {
-            self.join(&command.namespace, join, nth, &mut done)?;
+            self.join(&command.namespace, join, &command.joins, nth, &mut done)?;
         }
         Ok(done)
     }

@@ -78,7 +78,7 @@ fn indexes(store: &impl Read, view: &View) -> Result<(), String> {
         Table::Deadline,
         Table::Throttled,
         Table::Unthrottled,
-        Table::OpenFanIn,
+        Table::OpenJoin,
     ] {
         for (key, _) in scan(store, &key::all(table))? {
             if view.expected.contains(&key[..]) {
@@ -97,7 +97,7 @@ fn indexes(store: &impl Read, view: &View) -> Result<(), String> {
 }
 
 fn is_left_over(store: &impl Read, view: &View, table: Table, key: &[u8]) -> Result<bool, String> {
-    if table == Table::OpenFanIn {
+    if table == Table::OpenJoin {
         return Ok(false);
     }
     if matches!(table, Table::Throttled | Table::Unthrottled) {

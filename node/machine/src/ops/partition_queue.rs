@@ -97,7 +97,11 @@ pub(super) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
     if let Some(own) = op.relayed_namespace() {
         *own = bind(own, 0);
     }
-    tx.whole(|tx| {
+    let reply = tx.whole(|tx| {
+        if !super::joins::withdraw_timers(tx, id, &name, &op)? {
+            // No error, so that the next attempt continues from here.
+            return Ok(None);
+        }
         let mut before = definitions::of(tx, id, &name)?;
         let reply = op.apply(tx)?;
         let mut after = definitions::of(tx, id, &name)?;
@@ -117,8 +121,9 @@ pub(super) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
             after.before = Some(before.into());
             send(tx, (id.namespace, &namespace), after, partitions)?;
         }
-        Ok(reply)
-    })
+        Ok(Some(reply))
+    })?;
+    Ok(reply.ok_or(Refusal::Postponed)?)
 }
 
 /// Where a new subscription starts. Refuses operations whose outcome would depend on one partition.

@@ -17,6 +17,11 @@ use crate::validate::deliver_at;
 pub(crate) fn reschedule<S: Store>(tx: &mut Tx<'_, S>, command: &Reschedule) -> Done {
     let queue = lookup::queue(&tx.rows, &command.namespace, &command.queue)?;
     deliver_at(command.deliver_at_ms, tx.now_ms)?;
+    if command.position == 0
+        && super::joins::reschedule_untimed(tx, queue, &command.queue, &command.id, command.deliver_at_ms)?
+    {
+        return Ok(Reply::Done);
+    }
     let (position, found) = delayed(tx, queue, (command.position, &command.id))?;
     if command.deliver_at_ms == 0 {
         found.iter().try_for_each(|(sub, run)| take_out(tx, *sub, run, position))?;

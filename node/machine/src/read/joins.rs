@@ -180,8 +180,8 @@ pub fn may_have_old_joins(store: &impl Read, namespace: &str) -> Result<bool, Re
 
 /// The first incomplete fan-ins that a queue waits for, and the last relayed step for it that was rejected.
 pub(super) fn obstacles(store: &impl Read, namespace: u32, queue: &str) -> Result<Vec<Obstacle>, StoreError> {
-    let all = key::open_fan_ins(namespace, queue);
-    let mut from = all.clone();
+    let all = key::open_joins(namespace, queue);
+    let mut from = key::open_join(namespace, queue, KvKey::stored(FAN_IN_PREFIX)?);
     let mut found = Vec::new();
     for _ in 0..FAN_INS_LISTED {
         let Some((place, _)) = store.first(&from, &all.end())? else { break };

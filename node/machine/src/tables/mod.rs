@@ -239,8 +239,9 @@ pub enum Table {
     /// The parcels that this partition made of relayed ones. Key: namespace, source partition (u32), the
     /// source's number (u64), the own number (u64). No value.
     Onward = 69,
-    /// Incomplete fan-ins. Key: namespace, hash of the name of their queue (u64), their KV key. No value.
-    OpenFanIn = 70,
+    /// Incomplete fan-ins, and the waiters with a timer for another partition. Key: namespace, hash of the
+    /// name of their queue (u64), their KV key. No value.
+    OpenJoin = 70,
     /// Key: namespace. Value: `command::AvoidPartitions`. Absent while it lists none.
     Avoided = 71,
 }

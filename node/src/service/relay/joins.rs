@@ -4,7 +4,7 @@
 //! not answer is skipped: the step then commits, and waits for partition 0. A signal fails instead if its
 //! waiter may be in that shard, because it would never reach it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -55,14 +55,13 @@ impl Service {
             let is_raising = shard.id() != FIRST && self.0.directory.catalogue().layout.version >= JOINS;
             return if is_raising { Err(Unavailable::NoQuorum.into()) } else { Ok(()) };
         }
+        let mut deleted = BTreeSet::from_iter(all.put.iter().filter(|put| put.delete).map(|put| &put.key));
+        for signal in all.joins.iter().filter(|join| join.kind() == JoinKind::Signal) {
+            deleted.remove(&signal.key);
+        }
         for join in &mut all.joins {
             // Only for the questions.
-            join.removes = all.put.iter().any(|put| put.delete && put.key == join.key);
-            if join.removes && join.kind() == JoinKind::Signal {
-                let problem =
-                    format!("deletes {:?} before its signal, so no waiter would get that", join.key);
-                return Err(Refusal::Invalid { field: "transaction", problem: problem.into() }.into());
-            }
+            join.removes = deleted.contains(&join.key);
         }
         let each: Vec<_> =
             all.joins.iter_mut().map(|join| self.find_home(served, context.namespace(), join)).collect();

@@ -3,6 +3,7 @@
 mod publish;
 mod record;
 mod removal;
+mod untimed;
 
 use prost::Message as _;
 use quorate_machine::command::{Cargo, Join, JoinKind, JoinOutcome, Put, Reschedule};
@@ -28,12 +29,19 @@ struct Home {
     namespace: String,
     /// The step can no longer be refused.
     is_accepted: bool,
+    /// Its transaction both waits for its name and signals it.
+    is_paired: bool,
     published: Option<Placed>,
 }
 
 impl Home {
     fn new(namespace: &str, is_accepted: bool) -> Self {
-        Self { namespace: bind(plain(namespace), partition(namespace)), is_accepted, published: None }
+        Self {
+            namespace: bind(plain(namespace), partition(namespace)),
+            is_accepted,
+            is_paired: false,
+            published: None,
+        }
     }
 }
 
@@ -78,10 +86,13 @@ impl Naive {
         &mut self,
         namespace: &str,
         join: &Join,
+        all: &[Join],
         nth: u32,
         done: &mut Transacted,
     ) -> Result<(), Refusal> {
         let mut home = Home::new(namespace, false);
+        let kinds = Vec::from_iter(all.iter().filter(|it| it.key == join.key).map(Join::kind));
+        home.is_paired = kinds.contains(&JoinKind::Wait) && kinds.contains(&JoinKind::Signal);
         let (outcome, version) = match self.record(&home, join).map_err(|_| invalid("step"))? {
             None if join.home != partition(namespace) => {
                 (JoinOutcome::Relayed, self.relay_join(&home, join)?)
@@ -257,7 +268,7 @@ impl Naive {
         };
         message.headers.retain(|header| header.name != TIMEOUT_HEADER);
         let placing = self.transit.placing;
-        if record.kind == "waiting_without_timer" {
+        if record.kind == "waiting_without_timer" && !home.is_paired {
             self.transit.placing = Placing::Passing;
         }
         let published = self.publish_decided(home, queue, &with_header(message, EVENT_HEADER, event));

@@ -72,7 +72,7 @@ impl Naive {
     }
 
     /// Stores a waiter's message here, delayed. Returns whether it belongs to another partition, or `None`
-    /// if it does and the queue has limits.
+    /// if it gets no timer.
     pub(super) fn set_timer(&mut self, home: &mut Home, join: &Join) -> Result<Option<bool>, Refusal> {
         let message = with_header(decode(join.message.clone()), TIMEOUT_HEADER, NO_EVENT);
         let is_elsewhere = match self.whole_queue(&home.namespace, &join.queue)?.partitioning {
@@ -83,8 +83,8 @@ impl Naive {
         let Retain { for_ms, bytes, count, latest_per_key, .. } = queue.settings.retain;
         let has_lag_limit = queue.subs.values().any(|sub| sub.settings.max_lag > 0);
         let has_limit = !queue.subs.is_empty() && queue.settings.max_length | queue.settings.max_bytes != 0;
-        if is_elsewhere && (has_limit || [for_ms, bytes, count] != [0; 3] || latest_per_key || has_lag_limit)
-        {
+        let is_bounded = has_limit || [for_ms, bytes, count] != [0; 3] || latest_per_key || has_lag_limit;
+        if home.is_paired || is_elsewhere && is_bounded {
             queue.check_messages(std::slice::from_ref(&join.message), attributes(&message))?;
             home.published = Some(Placed { queue: join.queue.clone(), positions: vec![RELAYED], nth: 0 });
             return Ok(None);

@@ -13,7 +13,7 @@ use crate::namespaces::path;
 use crate::partitions::{Parcel, Placing, Way, partition};
 
 impl Naive {
-    fn record_at(&self, namespace: &str, key: &str) -> Option<Record> {
+    pub(super) fn record_at(&self, namespace: &str, key: &str) -> Option<Record> {
         self.kv.get(&path(namespace, key)).and_then(Record::of)
     }
 
@@ -75,16 +75,6 @@ impl Naive {
         if cancel.if_delayed {
             self.relay_removal(namespace, &cancel.id, &cancel.queue)?;
         }
-        let Some(Record { kind, mut body }) = self.record_at(namespace, &cancel.id) else { return Ok(false) };
-        let home = Home::new(namespace, true);
-        if kind != "waiting_without_timer"
-            || body["queue"] != cancel.queue
-            || self.kept_message(&home, &body).is_none()
-        {
-            return Ok(false);
-        }
-        body["due_ms"] = 0.into();
-        body["cancelled_ms"] = self.now_ms.into();
-        self.write_record(&home, &cancel.id, &Record::new("waiting", body), 0, false).map(|_| true)
+        self.reschedule_untimed(namespace, &cancel.queue, &cancel.id, 0)
     }
 }

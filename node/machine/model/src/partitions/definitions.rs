@@ -65,7 +65,7 @@ impl Naive {
         let count = self.queues.get(&path(namespace, name))?.partitioning?.count;
         let mut bound = op.clone();
         *changed_queue(&mut bound)?.0 = bind(namespace, 0);
-        Some(self.atomically(|own| {
+        let reply = self.atomically(|own| {
             let start = match op {
                 Op::CreateSub(one) if one.start.kind() == StartKind::Position => {
                     return Err(invalid("start"));
@@ -74,6 +74,9 @@ impl Naive {
                 Op::CreateSub(one) => one.start,
                 _ => Start::default(),
             };
+            if !own.withdraw_timers(namespace, name, op)? {
+                return Ok(None);
+            }
             let mut before = own.definition(namespace, name);
             let reply = own.dispatch(&bound)?;
             own.check_partitionable(namespace, name)?;
@@ -89,8 +92,9 @@ impl Naive {
                 after.before = Some(before.into());
                 own.send_definition(namespace, after, count)?;
             }
-            Ok(reply)
-        }))
+            Ok(Some(reply))
+        });
+        Some(reply.and_then(|reply| reply.ok_or(Refusal::Postponed)))
     }
 
     pub(crate) fn partition_queue(&mut self, command: &PartitionQueue) -> Outcome {

@@ -68,7 +68,11 @@ enum Timer {
     None,
 }
 
-fn epoch<S: Store>(tx: &mut Tx<'_, S>, home: &Home, queue: &str) -> Result<Option<[u64; 2]>, Stop> {
+pub(super) fn epoch<S: Store>(
+    tx: &mut Tx<'_, S>,
+    home: &Home,
+    queue: &str,
+) -> Result<Option<[u64; 2]>, Stop> {
     let Some(id) = home.queue(&tx.rows, queue)? else { return Ok(None) };
     Ok(Some(joins::epoch(id, tx.queue(id)?)))
 }
@@ -84,7 +88,10 @@ fn set_timer<S: Store>(
     tx.queue(queue)?;
     let homes = split::homes(tx, queue, Encoded::of(&message).messages(), false)?;
     let is_elsewhere = homes.is_some_and(|homes| homes.each != [home.partition]);
-    if is_elsewhere && (tx.queue(queue)?.settings.retain.has_bounds() || capacity::is_limited(tx, queue)?) {
+    let would_displace =
+        is_elsewhere && (tx.queue(queue)?.settings.retain.has_bounds() || capacity::is_limited(tx, queue)?);
+    // A signal waits until its timer is scanned, which may take until after its own transaction.
+    if would_displace || home.is_paired {
         Encoded::of(&message).messages().check_attributes(tx, queue)?;
         home.published = Some(Placed { queue: join.queue.clone(), positions: in_transit(), nth: 0 });
         return Ok(Timer::None);
@@ -114,10 +121,13 @@ pub(super) fn signal<S: Store>(
             None => (Record::Late(join.event.clone()), JoinOutcome::Late),
         },
         Some(Record::WaitingWithoutTimer(then)) if then.is_current(epoch(tx, home, &then.queue)?) => {
-            // The waiter was accepted, so the queue's limits can no longer refuse it for its size.
             let message = with_header(decode(then.message()), EVENT_HEADER, &join.event);
-            let outer = std::mem::replace(&mut tx.placing, Placing::Passing);
-            let published = home.publish_exempt(tx, &then.queue, &message);
+            let outer = tx.placing;
+            if !home.is_paired {
+                // The waiter was confirmed, so the queue's limits can no longer refuse it for its size.
+                tx.placing = Placing::Passing;
+            }
+            let published = replace_timer(tx, home, &then.queue, &message);
             tx.placing = outer;
             published?;
             (Record::Delivered, JoinOutcome::Delivered)
@@ -129,7 +139,7 @@ pub(super) fn signal<S: Store>(
     Ok(Decision { record, outcome })
 }
 
-/// Publishes the message of a timer that was taken. If it is relayed, the timer's status refers to it.
+/// Publishes a waiter's message. If it is relayed, the status of its former timer refers to it.
 fn replace_timer<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &mut Home,
@@ -148,7 +158,7 @@ fn replace_timer<S: Store>(
 
 /// Cancels the timer unless it is due or gone, and returns its message without the delay. The record's copy
 /// is not used, because anyone with a grant on the key could have written it.
-fn take_timer<S: Store>(
+pub(super) fn take_timer<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &Home,
     key: &str,
@@ -212,7 +222,7 @@ pub(super) fn time_out_without_timer<S: Store>(
 ) -> Result<Record, Stop> {
     let mut home = Home::of_timeout(namespace, &then);
     if let Some(message) = kept_message(tx, &home, &then)? {
-        home.publish_exempt(tx, &then.queue, &message)?;
+        replace_timer(tx, &mut home, &then.queue, &message)?;
     }
     Ok(Record::Waiting(then.due_at(0)))
 }

@@ -27,6 +27,8 @@ pub(super) struct Home {
     pub(super) partition: u32,
     /// The step was confirmed earlier, so it can no longer be refused.
     pub(super) is_accepted: bool,
+    /// Its transaction both waits for its name and signals it.
+    pub(super) is_paired: bool,
     /// Where the step's message went.
     pub(super) published: Option<Placed>,
 }
@@ -35,7 +37,14 @@ impl Home {
     pub(super) fn new(id: u32, namespace: &str, is_accepted: bool) -> Self {
         let (name, partition) = partitions::split(namespace);
         let namespace = if name.is_empty() { "default" } else { name }.into();
-        Self { id, namespace, partition: partition.unwrap_or(0), is_accepted, published: None }
+        Self {
+            id,
+            namespace,
+            partition: partition.unwrap_or(0),
+            is_accepted,
+            is_paired: false,
+            published: None,
+        }
     }
 
     /// The partition in which a timeout is due.

@@ -7,6 +7,7 @@ mod events;
 mod fan_in;
 mod home;
 mod removal;
+mod untimed;
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -17,6 +18,7 @@ use quorate_terms::partitions;
 pub(super) use self::events::reschedule_timer;
 use self::home::{Home, decode};
 pub(super) use self::removal::{before_write, cancel_waiter, may_delete_record};
+pub(super) use self::untimed::{reschedule_untimed, withdraw_timers};
 use super::put::{self, Writer};
 use crate::command::{Cargo, Join, JoinKind, JoinOutcome, Parcel, Put, Transact};
 use crate::error::Stop;
@@ -51,6 +53,8 @@ pub(super) fn apply<S: Store>(
 ) -> Result<(), Stop> {
     let join = &command.joins[index];
     let mut here = Home::new(namespace, &command.namespace, false);
+    let has = |kind| command.joins.iter().any(|it| it.kind() == kind && it.key == join.key);
+    here.is_paired = has(JoinKind::Wait) && has(JoinKind::Signal);
     let found = joins::read(&tx.rows, namespace, KvKey::of(&join.key)?)?;
     let is_fan_in = matches!(join.kind(), JoinKind::Child | JoinKind::Timeout);
     let stays = if is_fan_in { planted(Bug::FanInStaysLocal) } else { planted(Bug::EventStaysLocal) };

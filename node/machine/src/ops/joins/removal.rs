@@ -3,14 +3,14 @@
 use quorate_terms::joins::{EVENT_PREFIX, FAN_IN_PREFIX};
 
 use super::home::Home;
-use super::{events, send, write};
+use super::{events, reschedule_untimed, send};
 use crate::command::{Cancel, Cargo, Join, Put};
 use crate::error::Stop;
-use crate::joins::{self, Found, Record};
+use crate::joins::{self, Found};
 use crate::lookup;
 use crate::names::KvKey;
 use crate::ops::cancel::cancel;
-use crate::ops::put::{self, Writer};
+use crate::ops::put;
 use crate::reply::Refusal;
 use crate::store::Store;
 use crate::tables::QueueId;
@@ -57,12 +57,7 @@ pub(in crate::ops) fn cancel_waiter<S: Store>(
     if command.if_delayed && matches!(joins::read(&tx.rows, id, key)?, Found::Nothing) {
         return relay(tx, id, namespace, &command.id, &command.queue).map(|()| false);
     }
-    let epoch = joins::epoch(queue, tx.queue(queue)?);
-    let waiter = joins::untimed_waiter(&tx.rows, queue, &command.queue, epoch, &command.id)?;
-    let Some(mut then) = waiter.filter(|then| then.cancelled_ms.is_none()) else { return Ok(false) };
-    then.cancelled_ms = Some(tx.now_ms);
-    write(tx, id, &command.id, &Record::Waiting(then.due_at(0)), 0, Writer::Join { needs_quota: false })?;
-    Ok(true)
+    reschedule_untimed(tx, queue, &command.queue, &command.id, 0)
 }
 
 /// Applies a relayed deletion or cancel.

@@ -5,13 +5,13 @@ use twox_hash::XxHash3_64;
 use super::{Due, Key, Table};
 use crate::names::KvKey;
 
-/// Every [`open_fan_in`] of a queue.
-pub(crate) fn open_fan_ins(namespace: u32, queue: &str) -> Key {
-    Key::table(Table::OpenFanIn).u32(namespace).u64(XxHash3_64::oneshot(queue.as_bytes()))
+/// Every [`open_join`] of a queue.
+pub(crate) fn open_joins(namespace: u32, queue: &str) -> Key {
+    Key::table(Table::OpenJoin).u32(namespace).u64(XxHash3_64::oneshot(queue.as_bytes()))
 }
 
-pub(crate) fn open_fan_in(namespace: u32, queue: &str, key: KvKey<'_>) -> Key {
-    open_fan_ins(namespace, queue).raw(key.as_str().as_bytes())
+pub(crate) fn open_join(namespace: u32, queue: &str, key: KvKey<'_>) -> Key {
+    open_joins(namespace, queue).raw(key.as_str().as_bytes())
 }
 
 /// It has the layout of [`super::deadline_kv`].

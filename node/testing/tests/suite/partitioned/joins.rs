@@ -204,7 +204,6 @@ async fn step_that_deletes_its_name_first_is_checked_like_any_other() {
     let anew = || client.partition(1).transaction().delete("event/e");
     let missing = client.queue::<u32>("missing");
     refused(anew().wait_for_event("e", DAY, &missing, 1).commit().await, &Reason::UnknownQueue);
-    refused(anew().signal("e", &1).commit().await, &Reason::Invalid);
 }
 
 #[tokio::test]

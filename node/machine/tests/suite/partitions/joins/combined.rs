@@ -1,5 +1,9 @@
 //! Fan-ins and events together with limits, quotas, cancels and reused names.
 
+use quorate_machine::apply_within;
+use quorate_machine::command::Batch;
+use quorate_machine::limits::TIMERS_WITHDRAWN_MAX;
+
 use super::*;
 
 #[test]
@@ -142,4 +146,55 @@ fn copy_of_a_waiter_that_a_client_publishes_is_deduplicated() {
     let woken = cluster.messages(0, "jobs");
     cluster.ok(0, transact("", "jobs", &woken));
     assert_eq!(cluster.ready("jobs").len(), 1);
+}
+
+#[test]
+fn limit_that_is_added_later_does_not_count_the_waiters_of_other_partitions() {
+    let mut cluster = start();
+    let names = Vec::from_iter((0..=TIMERS_WITHDRAWN_MAX).map(|name| name.to_string()));
+    for some in names.chunks(32) {
+        cluster.ok(0, steps(0, some.iter().map(|name| wait(name, "parts", 1))));
+    }
+    assert_eq!(cluster.run(0, set_limit("parts", 1)), Err(Refusal::Postponed));
+    cluster.define(set_limit("parts", 1));
+    cluster.ok(0, transact("", "parts", &assigned(0, "x")));
+    assert_eq!(cluster.step(0, signal("7")), Delivered);
+    assert_eq!(cluster.ready("parts"), ["0 x -", "1 w 1"]);
+}
+
+#[test]
+fn waiter_without_a_timer_can_be_rescheduled() {
+    let mut cluster = start();
+    cluster.define(set_limit("parts", 9));
+    cluster.ok(0, steps(0, [wait("moved", "parts", 1), wait("cancelled", "parts", 2)]));
+    let later_ms = read::now_ms(cluster.store(0)).expect("the time") + 2 * TIMEOUT_MS;
+    for (id, deliver_at_ms) in [("event/moved", later_ms), ("event/cancelled", 0)] {
+        let queue = "parts".into();
+        cluster.ok(0, Reschedule { namespace: bound(0), queue, id: id.into(), position: 0, deliver_at_ms });
+    }
+    cluster.pass_time(TIMEOUT_MS);
+    assert!(cluster.ready("parts").is_empty());
+    cluster.pass_time(TIMEOUT_MS);
+    assert_eq!(cluster.ready("parts"), ["1 w no event"]);
+}
+
+#[test]
+fn signal_wakes_its_waiter_although_its_transaction_deletes_the_name() {
+    for at in [0, 2] {
+        let mut cluster = start();
+        cluster.step(0, wait("e", "parts", 1));
+        cluster.ok(at, Transact { joins: vec![signal("e")], ..deletion(at, "event/e") });
+        cluster.drain();
+        assert_eq!(cluster.ready("parts"), ["1 w 1"]);
+    }
+}
+
+#[test]
+fn wait_and_signal_commit_together_in_an_entry_whose_work_budget_is_used_up() {
+    let mut store = start().store(0).clone();
+    let command = Op::from(steps(0, [wait("e", "jobs", 0), signal("e")]));
+    let entry = Batch::new(read::now_ms(&store).expect("the time"), vec![command.into()]).encode();
+    let replies = apply_within(&mut store, &entry, 1).expect("memory works").replies;
+    let [Ok(Reply::Transacted(done))] = &replies[..] else { panic!("{replies:?}") };
+    assert_eq!(Vec::from_iter(done.outcomes()), [Kept, Delivered]);
 }
