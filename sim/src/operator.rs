@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 use quorate_client::{Client, Error, Quotas, Reason};
+use quorate_machine::versions::JOINS;
 
 use crate::faults::Request;
 use crate::history::History;
@@ -25,6 +26,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(300);
 const POLL_EVERY: Duration = Duration::from_millis(10);
 /// The namespace that is created during the faults.
 const ADDED: &str = "added";
+/// The number of the stall during a raise, which no fault has.
+const RAISE_STALL: usize = usize::MAX - 1;
 
 type Job = Box<dyn FnOnce(Desk) -> LocalBoxFuture<'static, ()>>;
 
@@ -115,6 +118,8 @@ impl Operator {
                 let partition = rng.below(pages.ledger_partitions.into()) as u32;
                 pages.stalled.insert(number, partition);
             }
+            // Before version 7, a queue that is created again gets relayed messages a second time.
+            Action::Recreate if self.layout.partitions > 0 && !has_version_7(world) => {}
             Action::Recreate | Action::Raise if Rc::strong_count(&self.ledger_jobs) == 1 => {
                 let busy = Rc::clone(&self.ledger_jobs);
                 self.add(async move |desk| {
@@ -151,13 +156,6 @@ impl Operator {
             let answer = desk.client.cluster().move_shard(shard, &from, &to).await;
             desk.history.note(format!("the operator moves shard {shard} from {from} to {to}: {answer:?}"));
         });
-    }
-
-    /// Asks where the partitions of the first namespace are.
-    pub(crate) fn locate(&self) -> Rc<Cell<Vec<u32>>> {
-        self.ask("locate the partitions", async |desk| {
-            desk.client.namespaces().locate(desk.layout.home()).await
-        })
     }
 
     pub(crate) fn pause_balancing(&self, paused: bool) {
@@ -229,6 +227,12 @@ impl Operator {
         self.add(async move |desk| cell.set(desk.persist(what, async || call(&desk).await).await));
         answer
     }
+}
+
+fn has_version_7(world: &World) -> bool {
+    let has_it =
+        |shard| world.replicas_of(shard).iter().any(|it| it.shard.replica.written_version() >= JOINS);
+    world.shard_ids().into_iter().all(has_it)
 }
 
 async fn take_jobs(desk: Desk, waiting: Rc<RefCell<Vec<Job>>>) {
@@ -336,9 +340,15 @@ impl Desk {
         // With its own count, a new call would give the ledger the local keys.
         let raise = async || {
             let remap_keys = queues.partitions(LEDGER).await? < count;
-            queues.repartition(LEDGER, count, 0, remap_keys).await
+            let raised = queues.repartition(LEDGER, count, 0, remap_keys).await;
+            if raised.as_ref().is_err_and(|error| error.reason() == Some(&Reason::Invalid)) {
+                // The error says to stop the consumers first.
+                self.book.open().stalled.insert(RAISE_STALL, 0);
+            }
+            raised
         };
         self.persist("raise the ledger's count", raise).await;
+        self.book.open().stalled.remove(&RAISE_STALL);
         self.book.open().raise_ledger(count);
     }
 }

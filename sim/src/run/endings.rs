@@ -41,11 +41,13 @@ impl Run {
         self.workload.stop_killing(&mut self.world);
         // Otherwise a replica may move while the ending picks and stops its nodes.
         self.operator.pause_balancing(true);
-        let located = self.operator.locate();
         self.await_operator()?;
         self.await_members()?;
         self.catch_up()?;
-        let placement = Placement(located.take());
+        let catalogue = self.world.catalogue();
+        let layout = &self.plan.layout;
+        let shard_of = |partition| catalogue.shard_of(&format!("{}@{partition}", layout.home()));
+        let placement = Placement((0..layout.partitions.max(1)).map(shard_of).collect());
         let rng = &mut Rng::new(self.seed, "ending");
         let played = match ending {
             Ending::Calm => false,
