@@ -16,12 +16,7 @@ pub(crate) const LENGTH_BELOW: (&str, &str) = ("condition", "length_below");
 pub(crate) const NEVER_FITS: (&str, &str) = ("fits", "never");
 
 impl Transaction {
-    /// After a refusal it can run again.
-    pub(crate) async fn run(&mut self) -> Result<(Committed, Skipped), Error> {
-        Ok(results(self.respond().await?))
-    }
-
-    /// Like [`Self::run`], with the response as it came.
+    /// Commits it. After a refusal it can run again.
     pub(crate) async fn respond(&mut self) -> Result<v1::TransactResponse, Error> {
         self.forgotten = None;
         if let Some(error) = &self.spoilt {

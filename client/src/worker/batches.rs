@@ -8,10 +8,10 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::{join_all, maybe_done, select_all};
 use quorate_terms::limits::SETTLE_MESSAGES_MAX;
-use tokio::time::{Instant, MissedTickBehavior, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use tracing::Instrument as _;
 
-use super::handle::{Again, acknowledging, panicked};
+use super::handle::{Again, acknowledging, panicked, warn_if_late};
 use super::handled::{Handled, is_nobodys_fault};
 use super::job::{Ending, Job};
 use super::rate_limit::RateLimiter;
@@ -124,7 +124,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 biased;
                 _ = &mut stop => Ok(false),
                 gathered = async {
-                    self.reruns.pace.wait().await;
+                    self.consumer.keeping_untaken(self.reruns.pace.wait()).await;
+                    self.consumer.extend_untaken();
                     self.gather(&mut batch, size, linger).await
                 } => gathered.map(|()| true),
             };
@@ -134,18 +135,13 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
             }
             let work = self.work_on(batch, handler);
             tokio::pin!(work);
-            let mut renewal = tokio::time::interval((self.consumer.lease() / 4).max(RENEWAL_MIN));
-            renewal.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            loop {
-                tokio::select! {
-                    biased;
-                    () = &mut work => break,
-                    _ = &mut stop => {
-                        // What is not done by then is released with the session.
-                        let _ = tokio::time::timeout(self.grace(), work).await;
-                        return Ok(());
-                    }
-                    _ = renewal.tick() => self.consumer.extend_untaken(),
+            tokio::select! {
+                biased;
+                () = self.consumer.keeping_untaken(&mut work) => {}
+                _ = &mut stop => {
+                    // What is not done by then is released with the session.
+                    let _ = tokio::time::timeout(self.grace(), self.consumer.keeping_untaken(work)).await;
+                    return Ok(());
                 }
             }
         }
@@ -334,7 +330,7 @@ async fn commit_watched<T>(
 
 /// Commits a transaction that acknowledges all of a batch. Returns why it was refused, if it was.
 async fn commit<T>(transaction: Transaction, batch: &[Arc<Delivery<T>>]) -> Option<String> {
-    let error = acknowledging(transaction, batch).run().await.err()?;
+    let error = acknowledging(transaction, batch).respond().await.inspect(warn_if_late).err()?;
     if !is_nobodys_fault(&error) && (error.is_no_leader() || error.is_out_of_time()) {
         tracing::warn!(%error, "transaction outcome unknown; releasing the lease");
         // If it was, the leases are over, and this is refused.

@@ -199,7 +199,7 @@ pub(super) fn acknowledging<T>(mut transaction: Transaction, batch: &[Arc<Delive
 }
 
 /// A handler that returns its transaction cannot read the outcomes.
-fn warn_if_late(done: &v1::TransactResponse) {
+pub(super) fn warn_if_late(done: &v1::TransactResponse) {
     if done.outcomes().any(|outcome| outcome == v1::JoinOutcome::Late) {
         tracing::warn!("a signal or a child of a fan-in came after its timeout, and nobody gets it");
     }

@@ -292,18 +292,36 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         self.consumer.set_credit(0);
         self.consumer.release_untaken();
         let end = Instant::now() + self.grace();
-        while let Ok(Some(over)) = tokio::time::timeout_at(end, self.running.tasks.join_next_with_id()).await
-        {
-            if let Some((again, _)) = self.running.over(over) {
-                again.delivery.settle_shared(Outcome::release());
+        let handlers = async {
+            while let Ok(Some(over)) =
+                tokio::time::timeout_at(end, self.running.tasks.join_next_with_id()).await
+            {
+                if let Some((again, _)) = self.running.over(over) {
+                    again.delivery.settle_shared(Outcome::release());
+                }
             }
-        }
-        self.running.tasks.shutdown().await;
-        let _ = tokio::time::timeout_at(end, self.background.finish()).await;
+            self.running.tasks.shutdown().await;
+            let _ = tokio::time::timeout_at(end, self.background.finish()).await;
+        };
+        // The messages behind a stalled commit or a running handler are still in the buffer.
+        self.consumer.keeping_untaken(handlers).await;
         if ended.is_ok() {
             let _ = self.consumer.settled().await; // an end is told by `detach`
             self.report();
         }
         ended.and(self.consumer.detach().await)
+    }
+}
+
+impl<T, C> Consumer<T, C> {
+    /// Renews the leases in the buffer while `work` runs.
+    pub(super) async fn keeping_untaken<F: Future>(&self, work: F) -> F::Output {
+        let mut work = pin!(work);
+        loop {
+            self.extend_untaken();
+            if let Ok(done) = tokio::time::timeout((self.lease() / 4).max(RENEWAL_MIN), &mut work).await {
+                return done;
+            }
+        }
     }
 }
