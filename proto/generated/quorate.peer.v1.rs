@@ -628,6 +628,12 @@ pub struct PeerReplica {
     pub id: u64,
     #[prost(bool, tag = "19")]
     pub voter: bool,
+    /// How many voters its shard has.
+    #[prost(uint32, tag = "20")]
+    pub voters: u32,
+    /// As in ReplicaReport.
+    #[prost(uint64, tag = "21")]
+    pub numbers_from: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PeerRecoverRequest {

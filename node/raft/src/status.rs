@@ -17,6 +17,8 @@ pub struct ReplicaStatus {
     pub id: u64,
     /// Whether it votes there, as far as it knows.
     pub voter: bool,
+    /// How many vote there; 0 if its node's release does not say.
+    pub voters: u32,
     /// `leader`, `follower`, `learner` or `candidate`.
     pub role: String,
     /// The term that it is in.
@@ -51,6 +53,8 @@ pub struct ReplicaStatus {
     pub clock_ms: u64,
     /// How often the cluster went on without most of its members.
     pub data_loss_epoch: u64,
+    /// Where its positions and tokens continued after the last such loss, or 0.
+    pub numbers_from: u64,
     /// Bytes of the file of its state.
     pub state_bytes: u64,
     /// Of these, bytes of free pages, which a compaction gives back to the file system.
@@ -64,6 +68,8 @@ impl From<wire::PeerReplica> for ReplicaStatus {
             shard: replica.shard,
             id: replica.id,
             voter: replica.voter,
+            numbers_from: replica.numbers_from,
+            voters: replica.voters,
             role: replica.role,
             term: replica.term,
             last: replica.last,

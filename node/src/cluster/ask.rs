@@ -102,6 +102,15 @@ impl Ask {
         let own = parts.replica.status().map_err(|e| e.to_string())?;
         let all = fetch_status(&parts.transport, me, (account.node_id, addr), peers::HELLO_TIMEOUT).await?;
         let other = all.iter().find(|it| it.shard == me.shard).ok_or("it no longer has the replica")?;
+        // Only a recovered member that is still alone gives way to the former history.
+        let is_former = other.data_loss_epoch < own.data_loss_epoch && (own.voters > 1 || !own.voter);
+        let is_stale = match parts.directory.last_recovery(me.shard) {
+            0 => is_former,
+            recorded => other.numbers_from < recorded,
+        };
+        if is_stale {
+            return Err("it lacks the shard's last recovery".into());
+        }
         if other.data_loss_epoch <= own.data_loss_epoch {
             // A recovery that the other lacks, or one on each side, leaves data that only this side has.
             let members = parts.replica.membership().members;

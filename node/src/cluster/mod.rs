@@ -90,7 +90,7 @@ impl Task {
     async fn look(&mut self) {
         self.parts.find_moved().await;
         self.ask.note_contact(&self.parts);
-        if self.parts.leads() {
+        if self.parts.leads() && !self.parts.directory.lacks_recovery(&self.parts.replica) {
             if !self.parts.describe(&self.parts.replica.membership()).await {
                 self.rounds.promote(&self.parts).await;
             }

@@ -14,6 +14,7 @@ pub(super) struct Wanted {
     /// Of the layout.
     pub(super) revision: u64,
     entry: ShardEntry,
+    was_recovered: bool,
 }
 
 impl Wanted {
@@ -25,7 +26,8 @@ impl Wanted {
         }
         let layout = read::layout(&replica.state().read()).ok()?;
         let entry = layout.shard(me.shard).filter(|entry| entry.cluster_id == me.cluster_id[..])?.clone();
-        Some(Self { revision: layout.revision, entry })
+        let was_recovered = read::data_loss_epoch(&replica.state().read()).ok()? > 0;
+        Some(Self { revision: layout.revision, entry, was_recovered })
     }
 
     pub(super) fn has(&self, name: &str) -> bool {
@@ -35,7 +37,13 @@ impl Wanted {
     /// Whether the members are exactly the wanted nodes, and all vote.
     pub(super) fn is_met(&self, membership: &Membership) -> bool {
         let is_settled = membership.committed && !membership.is_joint();
-        is_settled && membership.members.len() == self.entry.nodes.len() && self.all_vote(membership)
+        let votes = |name: &String| membership.named(name).any(|member| membership.is_voter(member.id));
+        // A move must not wait for the other nodes that a recovery has lost.
+        let may_lack = |name: &String| self.was_recovered && self.entry.is_active && *name != self.entry.to;
+        let nodes = || self.entry.nodes.iter();
+        is_settled
+            && membership.members.len() == nodes().filter(|name| votes(name)).count()
+            && nodes().all(|name| votes(name) || may_lack(name))
     }
 
     /// The members that are not wanted, voters or learners.

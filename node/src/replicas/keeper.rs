@@ -15,12 +15,10 @@ use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use quorate_machine::catalogue::Catalogue;
 use quorate_machine::command::ShardEntry;
-use quorate_machine::read;
 use quorate_raft::types::Peer;
 use quorate_raft::{End, Fatal, Joiner, TakenIn};
 use quorate_simpoint::{Bug, planted};
 use quorate_storage::identity::{FORMAT, Identity};
-use quorate_storage::state::StateReader;
 use quorate_storage::{DataDir, Error, left_out, shard_dirs};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -283,7 +281,6 @@ impl Keeper {
                 }
             },
             then = self.superseded(&shard) => then,
-            () = self.leads_without_recovery(&shard) => Then::SetAside,
         };
         self.0.caught_up.lock().remove(&shard.id());
         drop(shard);
@@ -318,42 +315,12 @@ impl Keeper {
         }
     }
 
-    /// Returns when this replica leads a history that lacks the shard's last recovery. Its group would confirm
-    /// messages only to lose them when the recovered replica returns.
-    async fn leads_without_recovery(&self, shard: &Shard) {
-        let mut known = self.directory().subscribe();
-        let mut leadership = shard.leadership.clone();
-        loop {
-            let catalogue = known.borrow_and_update().clone();
-            let entry = catalogue.layout.shard(shard.id()).filter(|_| is_listed(&catalogue, shard));
-            let recorded = entry.map_or(0, |entry| entry.numbers_from);
-            let is_behind =
-                |state: &StateReader<'_>| read::numbers_from(state).is_ok_and(|own| own < recorded);
-            let leads = leadership.borrow_and_update().mine;
-            let is_suspect = leads && is_behind(&shard.state().read());
-            // A new leader may not have applied its whole log yet.
-            if is_suspect && shard.read(is_behind).await.is_ok_and(|(is_behind, _)| is_behind) {
-                return tracing::error!(
-                    shard = shard.id(),
-                    "this replica lacks the shard's last recovery: start the recovered node, or recover again"
-                );
-            }
-            tokio::select! {
-                biased;
-                _ = known.changed() => {}
-                Ok(()) = leadership.changed() => {}
-                () = sleep(LOOK_INTERVAL), if is_suspect => {}
-            }
-        }
-    }
-
     /// Retries until it is done. A response on its way may hold the files a little longer than the replica.
     async fn dispose(&self, id: ShardId, then: Then) {
         let (Base { config, parts, .. }, began) = (&self.0.base, Instant::now());
         loop {
             let root = config.data_dir.clone();
-            let recorded =
-                self.directory().catalogue().layout.shard(id).map_or(0, |entry| entry.numbers_from);
+            let recorded = self.directory().last_recovery(id);
             let done = match then {
                 Then::Keep => return,
                 Then::Delete => disk::blocking(parts, move || shard_dirs::remove(&root, id))

@@ -151,7 +151,7 @@ fn condition(entry: &ShardEntry, accounts: &[NodeStatus]) -> ShardInfo {
         .iter()
         .filter(|node| entry.uses(&node.name))
         .flat_map(|node| node.replicas.iter().flatten().map(move |replica| (node, replica)))
-        .filter(|(_, replica)| replica.shard == entry.id)
+        .filter(|(_, replica)| replica.shard == entry.id && replica.numbers_from >= entry.numbers_from)
         .collect();
     let leader = replicas.iter().filter(|(_, it)| it.role == "leader").max_by_key(|(_, it)| it.term);
     let target = replicas.iter().find(|(node, _)| node.name == entry.to).map_or(0, |(_, it)| it.applied);
@@ -163,6 +163,9 @@ fn condition(entry: &ShardEntry, accounts: &[NodeStatus]) -> ShardInfo {
         // The target of a move replaces a voter, or does not vote yet.
         _ => {
             let voters = entry.nodes.len() - usize::from(entry.from.is_empty() && !entry.to.is_empty());
+            // A recovered shard has fewer voters than the catalogue wants.
+            let recovered = leader.filter(|(_, it)| it.data_loss_epoch > 0 && it.voters > 0);
+            let voters = recovered.map_or(voters, |(_, it)| voters.min(it.voters as usize));
             let answering = replicas.iter().filter(|(_, it)| it.voter).count();
             (answering, voters.max(answering))
         }

@@ -36,13 +36,17 @@ impl Service {
         context.permit(Need::Admin)?;
         let replica = &self.shard(context)?.replica;
         let (me, membership) = (replica.me(), replica.membership());
+        // A majority that may not serve must not prevent a recovery.
+        let directory = &self.0.directory;
+        let is_superseded = directory.lacks_recovery(replica)
+            && !directory.ask_hosts(me.shard).await.is_some_and(|host| host.leads);
         let asked = membership.members.iter().map(async |Member { id, peer }| {
             let account = peers::ask(&self.0.transport, me, &peer.peer_addr).await.ok();
             Survivor {
                 id: *id,
                 name: peer.name.clone(),
                 peer_addr: peer.peer_addr.clone(),
-                voter: membership.is_voter(*id),
+                voter: membership.is_voter(*id) && !is_superseded,
                 tail: account.filter(|one| one.incarnation == peer.incarnation[..]).map(|one| one.tail),
             }
         });

@@ -94,21 +94,25 @@ fn former_majority_of_a_data_shard_does_not_serve_while_the_recovered_node_is_do
             || cluster.nodes().iter().any(|node| node.log_tail().contains("recorded a recovery"));
         until("the catalogue has the recovery", s(60), || is_recorded().then_some(()));
         cluster.kill(3);
-        [4, 5].into_iter().for_each(|index| cluster.node(index).start());
-        let aside = [3, 4, 5].map(|index| cluster.nodes()[index].data_dir.join("shards/1.aside-1"));
-        until("their leader is set aside", s(60), || aside.iter().find(|dir| dir.exists()));
+        cluster.node(4).start();
+        cluster.restart(5);
+        let plan = || run(&cluster, "cluster recover plan --shard 1").stdout;
+        until("they have the catalogue", s(60), || plan().contains("lack the shard's last").then_some(()));
+        assert_ne!(run(&cluster, "publish q lost --namespace shop --timeout 5s").code, 0);
 
         if recovers_again {
             recover(&cluster, " --shard 1");
             assert_eq!(first_body(&cluster, "shop"), "");
-            cluster.restart(3);
-            until("the first recovery is set aside", s(60), || aside[0].exists().then_some(()));
-            let inspect = format!("inspect {} --namespace shop --queue q", aside[0].display());
-            assert!(run(&cluster, &inspect).ok().stdout.contains("late"));
-        } else {
-            cluster.restart(3);
-            assert_eq!(first_body(&cluster, "shop"), "late\n");
         }
+        cluster.restart(3);
+        let superseded = if recovers_again { 3..4 } else { 4..6 };
+        for node in &cluster.nodes()[superseded] {
+            let aside = node.data_dir.join("shards/1.aside-1");
+            until("the replica is set aside", s(60), || aside.exists().then_some(()));
+            let inspect = format!("inspect {} --namespace shop --queue q", aside.display());
+            assert_eq!(run(&cluster, &inspect).ok().stdout.contains("late"), recovers_again);
+        }
+        assert_eq!(first_body(&cluster, "shop"), if recovers_again { "" } else { "late\n" });
     }
 }
 
@@ -134,6 +138,19 @@ fn recovered_node_gives_way_if_shard_0_has_gone_on_without_it() {
         cluster.node(0).wait_end(s(60)).fails(8, &["may hold the last copy"]);
         run(&cluster, "queue show second").ok();
     }
+}
+
+#[test]
+fn recovered_shard_has_a_quorum_and_its_lost_nodes_are_removed_one_by_one() {
+    let mut cluster = start(3, &[]);
+    pin(&cluster, place(&cluster, "shop"), [3, 4, 5]);
+    [4, 5].into_iter().for_each(|index| cluster.kill(index));
+    recover(&cluster, " --shard 1");
+    until("a quorum of one", s(60), || (shards(&cluster)[1]["tolerance"] == 0).then_some(()));
+    for name in ["n5", "n6"] {
+        run(&cluster, &format!("cluster remove {name} --timeout 60s")).ok();
+    }
+    until("three voters", s(60), || (shards(&cluster)[1]["tolerance"] == 1).then_some(()));
 }
 
 #[test]

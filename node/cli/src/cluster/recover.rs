@@ -1,5 +1,7 @@
 //! `quorate cluster recover`: restores service after a majority of the members is permanently lost.
 
+use std::time::Duration;
+
 use quorate_client::{Cluster, Layout, Survivor};
 use serde_json::json;
 
@@ -8,6 +10,8 @@ use crate::options::Options;
 use crate::outage::{LAYOUT_TIMEOUT, unreachable};
 use crate::output::{Format, print_json, print_line, print_table};
 use crate::table::{table, verdict};
+
+const RESTART_WAIT: Duration = Duration::from_secs(2);
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Cmd {
@@ -86,8 +90,19 @@ async fn apply(name: &str, shard: u32, options: &Options) -> Result<(), Failure>
     })
 }
 
-/// Only a node with a replica can answer for a shard, and the endpoints need not include one.
+/// Tries twice, because a node restarts when it is recovered for shard 0.
 async fn reach(id: u32, options: &Options) -> Result<(Cluster, Layout), Failure> {
+    if id != 0 {
+        if let Ok(found) = find_replicas(id, options).await {
+            return Ok(found);
+        }
+        tokio::time::sleep(RESTART_WAIT).await;
+    }
+    find_replicas(id, options).await
+}
+
+/// Only a node with a replica can answer for a shard, and the endpoints need not include one.
+async fn find_replicas(id: u32, options: &Options) -> Result<(Cluster, Layout), Failure> {
     let client = options.client()?;
     let layout = match client.with_timeout(client.timeout().max(LAYOUT_TIMEOUT)).cluster().layout().await {
         Err(error) if error.is_no_leader() => return Err(error.into()),
@@ -135,6 +150,11 @@ fn consequences(survivors: &[Survivor], chosen: &str, id: u32, layout: &Layout) 
         lines.push(format!(
             "The replica of {chosen} had been replaced, so it may be much older than the lost ones"
         ));
+    }
+    if id != 0 && layout.shards.first().is_some_and(|first| first.tolerance < 0) {
+        lines.push(
+            "Recover shard 0 first: without it, nothing keeps the lost replicas from serving again".into(),
+        );
     }
     if id == 0 {
         lines.push(
@@ -200,6 +220,11 @@ fn plan(survivors: &[Survivor], shard: u32, layout: &Layout, output: Format) -> 
         ),
         _ => "no member is reachable".into(),
     };
+    if count == 0 && chosen.is_some() {
+        print_line(
+            "These replicas lack the shard's last recovery, and do not serve. Start the recovered node if you can",
+        )?;
+    }
     print_line(&line)?;
     if let Some(chosen) = chosen.filter(|_| answering <= count / 2) {
         consequences(survivors, &chosen.name, shard, layout).iter().try_for_each(|line| print_line(line))?;

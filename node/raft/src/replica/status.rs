@@ -43,12 +43,13 @@ impl Replica {
     /// This replica's account of itself.
     pub fn status(&self) -> Result<wire::PeerReplica, Error> {
         let metrics = self.0.raft.metrics().borrow_watched().clone();
-        let (digest_index, digest, data_loss_epoch) = {
+        let (digest_index, digest, data_loss_epoch, numbers_from) = {
             let reader = self.0.state.read();
             let failed = |e: quorate_machine::store::StoreError| Error::Stopped(e.to_string());
             let digest = quorate_machine::read::digest(&reader).map_err(failed)?;
             let losses = quorate_machine::read::data_loss_epoch(&reader).map_err(failed)?;
-            (reader.applied().last.map_or(0, |id| id.index), digest, losses)
+            let numbers_from = quorate_machine::read::numbers_from(&reader).map_err(failed)?;
+            (reader.applied().last.map_or(0, |id| id.index), digest, losses, numbers_from)
         };
         let (report, state_bytes) = (self.0.health.report(), self.0.state.file_bytes());
         let role = match metrics.state {
@@ -62,6 +63,7 @@ impl Replica {
             shard: self.0.shard,
             id: self.0.me.node_id,
             voter: metrics.membership_config.voter_ids().any(|id| id == self.0.me.node_id),
+            voters: metrics.membership_config.voter_ids().count() as u32,
             role: role.into(),
             term: metrics.current_term,
             last: metrics.last_log_index.unwrap_or(0),
@@ -76,6 +78,7 @@ impl Replica {
             disk: in_a_word(&report, self.0.settings.log_stall_after).into(),
             clock_ms: self.wall_ms(),
             data_loss_epoch,
+            numbers_from,
             state_bytes,
             state_free_bytes: state_bytes.saturating_sub(self.0.state.quota().used_bytes),
         })

@@ -73,6 +73,15 @@ impl Directory {
         if catalogue.revision > progress.complete {
             tracing::warn!("shard 0 takes over revision {} of the catalogue from a copy", catalogue.revision);
             copy_into(first, &catalogue).await?;
+            let kept = read::catalogue(&first.state().read())?;
+            for hidden in catalogue.placements.iter().filter(|it| kept.shard_of(&it.name) == first.id()) {
+                tracing::error!(
+                    "namespace {:?} is back in shard 0. Its newer messages stay in shard {:?}, from which \
+                     `quorate inspect --shard` can extract them",
+                    hidden.name,
+                    hidden.shards
+                );
+            }
         }
         let stored = read::layout(&first.state().read())?;
         let mut layout = self.described(first, stored);

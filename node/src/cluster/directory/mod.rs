@@ -254,6 +254,18 @@ impl Directory {
                 .is_ok_and(|layout| !layout.cluster_id.is_empty() && !self.is_cluster(&layout.cluster_id))
     }
 
+    /// Where a data shard's numbers continued after its last recovery, or 0.
+    pub fn last_recovery(&self, id: ShardId) -> u64 {
+        self.catalogue().layout.shard(id).map_or(0, |entry| entry.numbers_from)
+    }
+
+    /// Whether a replica's state lacks that recovery. What its group confirmed would be lost when the recovered
+    /// replica returns.
+    pub fn lacks_recovery(&self, replica: &quorate_raft::Replica) -> bool {
+        let recorded = self.last_recovery(replica.me().shard);
+        recorded > 0 && read::numbers_from(&replica.state().read()).is_ok_and(|own| own < recorded)
+    }
+
     /// Whether this is the id of the node's cluster.
     pub fn is_cluster(&self, cluster_id: &[u8]) -> bool {
         self.me().is_ok_and(|me| me.cluster_id == cluster_id)

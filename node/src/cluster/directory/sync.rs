@@ -32,7 +32,10 @@ impl Directory {
             leadership.mark_unchanged();
             let (catalogue, leads) = (self.catalogue_with(&shard), shard.leads());
             let mut is_busy = false;
-            if leads && is_listed(&catalogue, &shard) {
+            if leads && self.lacks_recovery(&shard.replica) {
+                // Without the current catalogue it serves nothing. It may still be applying its log.
+                is_busy = true;
+            } else if leads && is_listed(&catalogue, &shard) {
                 let synced = self.sync(&shard, &catalogue).await;
                 is_busy =
                     synced.inspect_err(|e| tracing::debug!("failed to copy the catalogue: {e:?}")).is_err();

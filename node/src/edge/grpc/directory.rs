@@ -67,7 +67,9 @@ impl Rpc for Api {
         let replica = self.directory(&cluster_id)?.replica(shard).filter(|_| !self.0.is_stopping());
         let replica = replica.ok_or_else(|| Status::not_found("this node has no replica of the shard"))?;
         Ok(Response::new(wire::FindLeaderResponse {
-            leads: replica.leads() && replica.replica.is_in_touch(),
+            leads: replica.leads()
+                && replica.replica.is_in_touch()
+                && !self.0.directory().lacks_recovery(&replica.replica),
         }))
     }
 
