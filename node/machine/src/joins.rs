@@ -34,6 +34,9 @@ pub(crate) enum Joining {
     Yes,
     /// It needs no byte quota, which its name has passed when it began.
     Exempt,
+    /// It also takes the place of its timer, so a full queue does not refuse it. Otherwise waiters could keep
+    /// their own signals out.
+    Replacing,
 }
 
 impl Joining {
@@ -209,6 +212,11 @@ impl Record {
             }
             _ => None,
         }
+    }
+
+    /// Whether it is an incomplete fan-in, or a waiter that no signal has reached.
+    pub(crate) fn is_open(&self) -> bool {
+        self.open_children().is_some() || matches!(self, Self::Waiting(_) | Self::WaitingWithoutTimer(_))
     }
 
     /// When the state machine has to act on it; 0: never.

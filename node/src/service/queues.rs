@@ -162,7 +162,12 @@ impl Service {
     /// # Errors
     /// See [`CommandError`].
     pub async fn reschedule(&self, context: &Context, command: Reschedule) -> Result<(), CommandError> {
-        self.propose(context, Reschedule { namespace: context.namespace().into(), ..command }).await
+        let command = Reschedule { namespace: context.namespace().into(), ..command };
+        if command.id.starts_with(quorate_terms::joins::EVENT_PREFIX) {
+            context.permit_command(&command.clone().into())?;
+            Box::pin(self.check_no_step(context, &command.id)).await?;
+        }
+        self.propose(context, command).await
     }
 
     /// Messages of a subscription, and the position to go on from.

@@ -263,6 +263,9 @@ impl Service {
         for (_, messages) in &mut transaction.publish {
             context.principal().remove_false_user_ids(context.namespace(), messages);
         }
+        if transaction.removed_names().next().is_some() {
+            Box::pin(self.prepare_removals(context, transaction)).await?;
+        }
         if !transaction.joins.is_empty() {
             Box::pin(self.prepare_joins(context, transaction)).await?;
         }

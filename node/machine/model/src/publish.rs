@@ -13,6 +13,7 @@ use quorate_machine::work::{Kind, Step};
 
 use crate::fields;
 use crate::naive::{At, Message, Naive, Producer, Queue, Row, Sub, Together, invalid, take_first};
+use crate::partitions::{Placing, Transit};
 
 impl Naive {
     pub(crate) fn open(&mut self, command: &OpenProducer) -> Outcome {
@@ -134,13 +135,13 @@ impl Queue {
     pub(crate) fn take_in(
         &mut self,
         messages: &[Bytes],
-        is_relayed: bool,
-        is_joining: bool,
+        transit: &Transit,
         now_ms: u64,
         told: &mut Option<Vec<Step>>,
         effects: &mut Vec<Effect>,
     ) -> Result<Vec<PositionRun>, Refusal> {
-        let known = self.known_by_id(messages, is_joining);
+        let is_relayed = matches!(transit.placing, Placing::Arrived | Placing::Passing);
+        let known = self.known_by_id(messages, transit.is_joining);
         let is_new = |at: &usize| known[*at].is_none();
         let fresh: Vec<u64> =
             (0..messages.len()).filter(is_new).map(|at| messages[at].len() as u64).collect();
@@ -153,7 +154,7 @@ impl Queue {
         let body =
             |at: usize| message::Message::decode(messages[at].clone()).unwrap_or_default().body.len() as u64;
         if !(is_oversized(&fresh) && (is_empty() || self.settings.on_full() == OnFull::DropOldest)) {
-            self.check_room(&fresh)?;
+            self.check_room(&fresh, transit.replaces_timer)?;
             self.check_ready_limit(&(0..messages.len()).filter(is_new).map(body).collect::<Vec<_>>())?;
         }
         let mut positions = Vec::new();
@@ -207,13 +208,14 @@ impl Queue {
     }
 
     /// The limits: refuses what does not fit, or could not stay.
-    fn check_room(&self, fresh: &[u64]) -> Result<(), Refusal> {
+    fn check_room(&self, fresh: &[u64], replaces_timer: bool) -> Result<(), Refusal> {
         let (max_length, max_bytes) = self.limits_on_all();
         if fresh.is_empty() {
             return Ok(());
         }
         self.pressure.clone().map_or(Ok(()), Err)?;
-        let sizes = || self.subs.values().map(|sub| Self::size(&self.messages, sub));
+        let counted = || self.subs.iter().filter(|_| !replaces_timer);
+        let sizes = || counted().map(|(_, sub)| Self::size(&self.messages, sub));
         let longest = sizes().map(|(length, _)| length).max().unwrap_or(0);
         let biggest = sizes().map(|(_, bytes)| bytes).max().unwrap_or(0);
         let count = fresh.len() as u64;
@@ -231,7 +233,7 @@ impl Queue {
                 }
             }
         }
-        for (name, sub) in &self.subs {
+        for (name, sub) in counted() {
             let (holds, limit) = (Self::size(&self.messages, sub).0, sub.settings.max_lag);
             if limit > 0 && holds + count > limit && sub.settings.on_lag() != OnFull::DropOldest {
                 return Err(Refusal::LagReached { subscription: name.clone(), holds, more: count, limit });

@@ -114,6 +114,7 @@ impl Naive {
         let (id, position) = (queue.id, queue.next_position() - 1);
         let tokens = queue.subs.values().map(|sub| sub.last_token);
         let token = tokens.fold(queue.last_token, u64::max);
+        self.keep_older_markers(id, &command.name);
         self.note_given_up();
         self.topology(&command.namespace)?.unbind(|one| !one.to_exchange && one.target == command.name);
         self.queues.remove(&path(&command.namespace, &command.name));

@@ -320,7 +320,7 @@ impl Naive {
             return Ok(Reply::Done);
         }
         let id = queue.message(position).content.id.clone();
-        let due_ms = self.move_timeout(command, &id, command.deliver_at_ms.max(now_ms))?;
+        let due_ms = self.move_timeout(command, &id, position, command.deliver_at_ms.max(now_ms))?;
         let queue = self.queue(&command.namespace, &command.queue)?;
         let mut subs: Vec<&mut Sub> = queue.subs.values_mut().filter(has).collect();
         let message = &mut queue.messages[(position - 1 - queue.before) as usize];

@@ -85,13 +85,9 @@ impl Naive {
         }
         for put in &command.put {
             fields::put(put)?;
-            if put.delete && command.joins.iter().any(|it| it.key == put.key && it.kind() == JoinKind::Signal)
-            {
-                done.versions.push(0);
-                continue;
-            }
-            self.before_write(&command.namespace, put)?;
-            done.versions.push(self.put(&command.namespace, put, false, true)?);
+            let first = command.joins.iter().find(|join| join.key == put.key);
+            let keeps_open = first.is_some_and(|it| [JoinKind::Child, JoinKind::Signal].contains(&it.kind()));
+            done.versions.push(self.write_key(&command.namespace, put, keeps_open)?);
         }
         for (nth, join) in (command.publish.len() as u32..).zip(&command.joins) {
             self.join(&command.namespace, join, &command.joins, nth, &mut done)?;
@@ -100,10 +96,10 @@ impl Naive {
     }
 
     pub(crate) fn cancel(&mut self, namespace: &str, one: &Cancel) -> Result<(), Refusal> {
-        self.queue(namespace, &one.queue)?;
         if self.cancel_waiter(namespace, one)? {
             return Ok(());
         }
+        self.queue(namespace, &one.queue)?;
         let Cancel { queue, id, position, .. } = one.clone();
         let cancel = Reschedule { namespace: namespace.into(), queue, id, position, deliver_at_ms: 0 };
         let done = match one.in_any_state {

@@ -36,6 +36,19 @@ pub struct Join {
     /// deletes the record.
     #[prost(bool, tag = "10")]
     pub removes: bool,
+    /// With `removes`: an incomplete fan-in or a waiter stays. See [`Join::is_continued`].
+    #[prost(bool, tag = "11")]
+    pub keeps_open: bool,
+}
+
+impl Join {
+    /// Whether a transaction's first step with this key is a child or a signal. Deleting the key then spares
+    /// an open record, because puts come first and the step would lose it.
+    pub fn is_continued(all: &[Self], key: &str) -> bool {
+        all.iter()
+            .find(|join| join.key == key)
+            .is_some_and(|first| matches!(first.kind(), JoinKind::Child | JoinKind::Signal))
+    }
 }
 
 /// What a [`Join`] does.

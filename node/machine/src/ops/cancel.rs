@@ -16,11 +16,11 @@ use crate::{ids, lookup};
 
 /// A part of a transaction.
 pub(super) fn cancel<S: Store>(tx: &mut Tx<'_, S>, namespace: &str, command: &Cancel) -> Result<(), Stop> {
-    let (queue, named) =
-        (lookup::queue(&tx.rows, namespace, &command.queue)?, (command.position, &*command.id));
-    if super::joins::cancel_waiter(tx, queue, namespace, command)? {
+    if super::joins::cancel_waiter(tx, namespace, command)? {
         return Ok(());
     }
+    let queue = lookup::queue(&tx.rows, namespace, &command.queue)?;
+    let named = (command.position, &*command.id);
     let found = match command.in_any_state {
         true => unfinished(tx, queue, (&command.queue, named)),
         false => delayed(tx, queue, named),

@@ -45,6 +45,9 @@ pub(super) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, name: Name<'_>) 
         exchanges::options::remove(tx, id)?;
         exchanges::remove::bindings_to(tx, id.namespace, false, name.as_str())?;
     }
+    if tx.version >= crate::versions::JOINS {
+        super::passed::keep_older(tx, id, name.as_str())?;
+    }
     tx.rows.delete(&key::queue_name(id.namespace, name))?;
     let Queue { subs, next_position, first_token: mut next_token, .. } = tx.queue(id)?.clone();
     let (held, mut seats) = (subs.len() as u64, Vec::new());

@@ -3,9 +3,9 @@
 //! Such an outbox is named after its queue and outlives it, so the marker has to as well. Otherwise a new
 //! queue of that name would get the untrimmed messages again.
 
-use crate::command::Relay;
+use crate::command::{Cargo, Relay};
 use crate::store::{Read, Store, StoreError};
-use crate::tables::{Key, key, row};
+use crate::tables::{Key, QueueId, Table, key, row};
 use crate::tx::Tx;
 
 /// Markers that are examined for removal whenever one is added. More than one keeps their number small.
@@ -42,6 +42,22 @@ pub(super) fn advance<S: Store>(
             tx.rows.remove(&found, &value)?;
         }
         from = found.next();
+    }
+    Ok(())
+}
+
+/// Before a queue is deleted: takes over the markers that version 6 has stored with it.
+pub(super) fn keep_older<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, name: &str) -> Result<(), StoreError> {
+    let all = key::of_queue(Table::Relayed, queue);
+    let mut from = all.clone();
+    while let Some((found, value)) = tx.rows.first(&from, &all.end())? {
+        from = Key::read(&found)?.next();
+        let Some(with_source) = found.strip_suffix(&[Cargo::Unplaced as u8]) else { continue };
+        let place = key::passed(queue.namespace, key::Fields::of(with_source).u32()?, name);
+        let row::Relayed { next, .. } = row::decode(&found, value)?;
+        if next > number(&tx.rows, &place)? {
+            tx.rows.put(&place, row::of_u64(next))?;
+        }
     }
     Ok(())
 }

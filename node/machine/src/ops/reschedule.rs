@@ -27,7 +27,8 @@ pub(crate) fn reschedule<S: Store>(tx: &mut Tx<'_, S>, command: &Reschedule) -> 
         found.iter().try_for_each(|(sub, run)| take_out(tx, *sub, run, position))?;
         return Ok(Reply::Done);
     }
-    let deliver_at_ms = super::joins::reschedule_timer(tx, queue, position, command.deliver_at_ms)?;
+    let deliver_at_ms =
+        super::joins::reschedule_timer(tx, queue, &command.queue, position, command.deliver_at_ms)?;
     move_times(tx, queue, position, deliver_at_ms)?;
     for (sub, run) in found {
         let part = runs::take(tx, sub, &run, position, position + 1)?;

@@ -125,7 +125,7 @@ pub(super) fn plan<S: Store>(
         }
         split.foreign.push((to, parcel));
     }
-    if !messages.is_copy && tx.joining != Joining::Exempt {
+    if !messages.is_copy && tx.joining < Joining::Exempt {
         quotas::check_bytes(tx.namespace(queue.namespace)?, messages.size())?;
     }
     Ok(Some(split))

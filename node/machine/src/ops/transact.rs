@@ -5,7 +5,7 @@
 //! producer acknowledges it. A session's transactions are independent, so their sequence numbers may have
 //! gaps. Reopening the session fences those in flight: one that has no receipt by then never gets one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use quorate_simpoint::{Bug, planted};
 use quorate_terms::routing::EXCHANGES;
@@ -15,8 +15,8 @@ use super::bounds::Bounds;
 use super::messages::Messages;
 use super::producer_session::current_in;
 use super::ranges::Range;
-use super::{cancel, joins, put, require, settle, split};
-use crate::command::{JoinKind, Outcome, PublishTo, Report, SettleLease, TakeParked, Transact};
+use super::{cancel, joins, require, settle, split};
+use crate::command::{Join, Outcome, PublishTo, Report, SettleLease, TakeParked, Transact};
 use crate::error::{Done, Stop};
 use crate::limits::{ENTRY_ROWS, TRANSACTIONS_UNACKED_MAX};
 use crate::reply::{Found, Part, Placed, PositionRun, Refusal, Reply, Transacted};
@@ -65,16 +65,9 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
                 false => publish_to(tx, command, nth, publish, (&mut bounds, &mut done.published))?,
             }
         }
-        let signals = command.joins.iter().filter(|join| join.kind() == JoinKind::Signal);
-        let signalled = BTreeSet::from_iter(signals.map(|join| &join.key));
         for put in &command.put {
-            // The signal has to find its waiter, and would write the key again anyway.
-            if put.delete && signalled.contains(&put.key) {
-                done.versions.push(0);
-                continue;
-            }
-            joins::before_write(tx, namespace, &command.namespace, put)?;
-            done.versions.push(put::put(tx, namespace, put)?);
+            let keeps_open = Join::is_continued(&command.joins, &put.key);
+            done.versions.push(joins::write_key(tx, namespace, &command.namespace, put, keeps_open)?);
             bounds.check(tx)?;
         }
         for index in 0..command.joins.len() {

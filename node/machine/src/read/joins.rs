@@ -1,6 +1,7 @@
 //! Reads the records of fan-ins and events: where they are, whether a step fits, and which are stalled.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -59,8 +60,10 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
     let id = lookup::namespace(store, namespace)?;
     let found = joins::read(store, id, KvKey::of(&join.key)?)?;
     let is_new_key = matches!(found, Found::Nothing);
-    let record =
-        if join.removes && matches!(found, Found::Record(_)) { None } else { found.fitting(join)? };
+    let record = match found {
+        Found::Record(record) if join.removes && !(join.keeps_open && record.is_open()) => None,
+        found => found.fitting(join)?,
+    };
     if is_new_key {
         let holds = quotas::holds(store, id)?;
         let limit = holds.quotas().keys_max();
@@ -129,42 +132,48 @@ pub fn joins_ahead<'a>(
     }
     let lanes: BTreeSet<u64> =
         messages.map(|(queue, key)| joins::lane(queue, &key)).filter(|it| *it != 0).collect();
-    recent_in_lanes(store, &outbox, &lanes)
-}
-
-/// Whether the record may have ended, in a namespace whose other partitions could be deleting it.
-pub fn may_join_be_over(store: &impl Read, namespace: &str, key: &str) -> Result<bool, ReadError> {
-    let id = lookup::namespace(store, namespace)?;
-    if quotas::holds(store, id)?.partitioned_queues == 0 {
-        return Ok(false);
+    if lanes.is_empty() {
+        return Ok(Vec::new());
     }
-    Ok(match joins::read(store, id, KvKey::of(key)?)? {
-        Found::Record(record) => record.open_children().is_none() && record.due_ms() == 0,
-        Found::Nothing | Found::Other => false,
-    })
+    recent(store, &outbox, 0..u64::MAX, |it| lanes.contains(&it.lane))
 }
 
-/// Whether one of the namespace's partitions in this shard is relaying the removal of a name.
-pub fn is_removing_join(store: &impl Read, namespace: &str, key: &str) -> Result<bool, ReadError> {
-    let plain = Name::or_default("namespace", partitions::split(namespace).0)?;
-    let lanes = BTreeSet::from([joins::removal_lane(key)]);
-    for outbox in outboxes(store, None)? {
-        let is_own = outbox.cargo == Cargo::Joins && outbox.namespace == plain.as_str();
-        if is_own && !recent_in_lanes(store, &Key::read(&outbox.key)?, &lanes)?.is_empty() {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+/// Whether other partitions of the namespace could be relaying steps.
+pub fn has_partitioned_queues(store: &impl Read, namespace: &str) -> Result<bool, ReadError> {
+    Ok(quotas::holds(store, lookup::namespace(store, namespace)?)?.partitioned_queues > 0)
 }
 
-fn recent_in_lanes(store: &impl Read, outbox: &Key, lanes: &BTreeSet<u64>) -> Result<Vec<Span>, ReadError> {
+/// Whether an outbox has the removal of a name, in a parcel from number `first` on.
+pub fn has_removal(store: &impl Read, outbox: &[u8], key: &str, first: u64) -> Result<bool, ReadError> {
+    let outbox = Key::read(outbox)?;
+    let Transit { last_removal, .. } = row::get(store, &outbox)?.unwrap_or_default();
+    let lane = joins::removal_lane(key);
+    Ok(!recent(store, &outbox, first..last_removal + 1, |it| it.lane == lane)?.is_empty())
+}
+
+/// The same for a step of that name.
+pub fn has_step(store: &impl Read, outbox: &[u8], key: &str, first: u64) -> Result<bool, ReadError> {
+    let name = joins::removal_lane(key);
+    Ok(!recent(store, &Key::read(outbox)?, first..u64::MAX, |it| it.name == name)?.is_empty())
+}
+
+/// The matching parcels among the last ones with these numbers.
+fn recent(
+    store: &impl Read,
+    outbox: &Key,
+    numbers: Range<u64>,
+    matches: impl Fn(StoredParcel) -> bool,
+) -> Result<Vec<Span>, ReadError> {
     let mut found = Vec::new();
     let all = key::transit_orders(outbox);
-    let mut end = all.end();
-    for _ in 0..if lanes.is_empty() { 0 } else { RELAY_PARCELS_MAX } {
+    let mut end = key::transit_order(outbox, numbers.end);
+    for _ in 0..RELAY_PARCELS_MAX {
         let Some((order, _)) = store.last(&all, &end)? else { break };
         let number = key::last_u64(&order)?;
-        if row::get::<StoredParcel>(store, &key::parcel(number))?.is_some_and(|it| lanes.contains(&it.lane)) {
+        if number < numbers.start {
+            break;
+        }
+        if row::get(store, &key::parcel(number))?.is_some_and(&matches) {
             found.push(Span { first: number, last: number });
         }
         end = Key::read(&order)?;

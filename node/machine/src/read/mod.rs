@@ -41,8 +41,8 @@ pub use error::ReadError;
 pub use explain::{Obstacle, explain};
 pub use held::{Held, held, holder};
 pub use joins::{
-    check_join, is_crowded_with_joins, is_removing_join, join_home, joins_ahead, may_have_old_joins,
-    may_join_be_over,
+    check_join, has_partitioned_queues, has_removal, has_step, is_crowded_with_joins, join_home, joins_ahead,
+    may_have_old_joins,
 };
 pub use kv::{KvEntry, kv, kv_keys};
 pub use leases::{Leased, lease_messages, lease_part};

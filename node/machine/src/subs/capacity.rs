@@ -29,13 +29,13 @@ pub(crate) fn check_room<S: Store>(
     if !is_copy && !lengths.is_empty() {
         outbox::check_pressure(tx.queue(queue)?)?;
     }
-    let more = if tx.joining == Joining::Exempt { 0 } else { more };
+    let more = if tx.joining >= Joining::Exempt { 0 } else { more };
     let counts = tx.namespace(queue.namespace)?;
     quotas::check_bytes(&if is_copy { Namespace { pinned_bytes: 0, ..*counts } } else { *counts }, more)?;
     if lengths.is_empty() || !is_limited(tx, queue)? || is_excepted(tx, queue, lengths)? {
         return Ok(());
     }
-    let sizes = sizes(tx, queue)?;
+    let sizes = if tx.joining == Joining::Replacing { Vec::new() } else { sizes(tx, queue)? };
     let settings = own_limits(tx.queue(queue)?);
     match judge(&settings, &sizes, lengths, || lookup::subs(&tx.rows, queue))? {
         Some(refusal) => Err(refusal.into()),

@@ -4,7 +4,7 @@
 //! not answer is skipped: the step then commits, and waits for partition 0. A signal fails instead if its
 //! waiter may be in that shard, because it would never reach it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,7 +20,7 @@ use quorate_raft::directory::RelayResponse;
 use quorate_terms::partitions::{bind, split, stored};
 use tokio::time::{Instant, timeout};
 
-use super::{Purpose, probe};
+use super::{Purpose, probe, removals};
 use crate::service::error::{CommandError, Unavailable};
 use crate::service::produce::pack;
 use crate::service::served::Served;
@@ -29,7 +29,7 @@ use crate::service::{Context, Service};
 use crate::shards::{FIRST, Shard, ShardId};
 
 /// For all joins of a transaction.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 /// A shard that did not answer is not asked for this long, so that its outage does not slow every step.
 const SKIPPED_FOR: Duration = Duration::from_secs(2);
 
@@ -55,19 +55,22 @@ impl Service {
             let is_raising = shard.id() != FIRST && self.0.directory.catalogue().layout.version >= JOINS;
             return if is_raising { Err(Unavailable::NoQuorum.into()) } else { Ok(()) };
         }
-        let mut deleted = BTreeSet::from_iter(all.put.iter().filter(|put| put.delete).map(|put| &put.key));
-        for signal in all.joins.iter().filter(|join| join.kind() == JoinKind::Signal) {
-            deleted.remove(&signal.key);
-        }
-        for join in &mut all.joins {
-            // Only for the questions.
-            join.removes = deleted.contains(&join.key);
+        // Only for the questions.
+        for put in all.put.iter().filter(|put| put.delete) {
+            let keeps_open = Join::is_continued(&all.joins, &put.key);
+            for join in all.joins.iter_mut().filter(|join| join.key == put.key) {
+                join.removes = true;
+                join.keeps_open = keeps_open;
+            }
         }
         let each: Vec<_> =
             all.joins.iter_mut().map(|join| self.find_home(served, context.namespace(), join)).collect();
         let search = futures::stream::iter(each).buffer_unordered(probe::AT_ONCE).try_collect::<()>();
         let found = timeout(SEARCH_TIMEOUT, search).await;
-        all.joins.iter_mut().for_each(|join| join.removes = false);
+        for join in &mut all.joins {
+            join.removes = false;
+            join.keeps_open = false;
+        }
         match found {
             Ok(Err(error)) => probe::unless_committed(shard, all, error).await,
             Ok(Ok(())) | Err(_) => Ok(()),
@@ -76,21 +79,14 @@ impl Service {
 
     async fn find_home(&self, served: &Served, namespace: &str, join: &mut Join) -> Result<(), CommandError> {
         let own = split(namespace).1.unwrap_or(0);
+        self.check_no_removal(served, namespace, &join.key).await?;
         // The state machine checks a step that stays in this partition.
         let local = read::join_home(&served.shard.state().read(), namespace, &join.key).unwrap_or_default();
         if local == Some(own) || own == 0 && local.is_some() {
             join.home = local.unwrap_or(own);
-            if read::may_join_be_over(&served.shard.state().read(), namespace, &join.key)? {
-                self.check_not_removing(served, namespace, join).await?;
-            }
             return Ok(());
         }
-        let mut first = if own > 0 { self.ask_about(served, namespace, 0, join).await } else { None };
-        if first.as_ref().is_some_and(|it| [probe::MAY_BE_OVER, probe::UNFIT_STEP].contains(&it.next)) {
-            self.check_not_removing(served, namespace, join).await?;
-            // A removal may have arrived in between.
-            first = self.ask_about(served, namespace, 0, join).await;
-        }
+        let first = if own > 0 { self.ask_about(served, namespace, 0, join).await } else { None };
         let has_first_answered = first.is_some();
         let mut answer = first.unwrap_or_default();
         // A waiter ran in the partition of its message, which was also that of an older signal.
@@ -124,19 +120,8 @@ impl Service {
         }
     }
 
-    /// Postpones a step while a committed deletion of its name is in transit. It would meet the old record.
-    async fn check_not_removing(&self, served: &Served, namespace: &str, join: &Join) -> Result<(), Refusal> {
-        let question = Join { key: join.key.clone(), removes: true, ..Join::default() };
-        let partitions = self.other_shards(namespace).into_values().chain([0]);
-        let answers = join_all(partitions.map(|at| self.ask_about(served, namespace, at, &question))).await;
-        match answers.iter().flatten().any(|answer| answer.next == probe::REMOVING) {
-            true => Err(Refusal::Postponed),
-            false => Ok(()),
-        }
-    }
-
     /// A partition in each of the namespace's shards, except in that of partition 0.
-    fn other_shards(&self, namespace: &str) -> BTreeMap<ShardId, u32> {
+    pub(super) fn other_shards(&self, namespace: &str) -> BTreeMap<ShardId, u32> {
         let catalogue = self.0.directory.catalogue();
         let first = bind(namespace, 0);
         let prefix = format!("{}@", stored(&first));
@@ -151,7 +136,7 @@ impl Service {
     }
 
     /// Asks the shard of a partition. `None` if it does not answer.
-    async fn ask_about(
+    pub(super) async fn ask_about(
         &self,
         served: &Served,
         namespace: &str,
@@ -187,34 +172,24 @@ fn unassign_waiter(shard: &Shard, namespace: &str, join: &mut Join) {
 }
 
 /// The asked shard's side.
-pub(super) async fn answer(shard: &Shard, command: &Relay) -> Result<RelayResponse, CommandError> {
+pub(super) async fn answer(served: &Served, command: &Relay) -> Result<RelayResponse, CommandError> {
     let encoded = command.parcels.first().map(|parcel| parcel.messages.clone()).unwrap_or_default();
     let join = Join::decode(encoded).map_err(|e| CommandError::Internal(e.to_string()))?;
-    // A bare removal asks whether one is in transit.
-    if join.removes && join.queue.is_empty() {
-        let (is_removing, _) =
-            shard.read(|state| read::is_removing_join(state, &command.namespace, &join.key)).await?;
-        return Ok(RelayResponse {
-            next: if is_removing? { probe::REMOVING } else { 0 },
-            ..RelayResponse::default()
-        });
+    if removals::is_question(&join) {
+        return removals::answer(served, &command.namespace, &join).await;
     }
     let has_first = split(&command.namespace).1 == Some(0);
-    let (found, _) = shard
+    let (found, _) = served
+        .shard
         .read(|state| {
             let home = read::join_home(state, &command.namespace, &join.key)?;
             let checked = match home.or_else(|| has_first.then_some(0)) {
                 Some(home) => read::check_join(state, &bind(&command.namespace, home), &join),
                 None => Ok(()),
             };
-            let next = match home {
-                _ if !has_first => 0,
-                Some(0) if read::may_join_be_over(state, &command.namespace, &join.key)? => {
-                    probe::MAY_BE_OVER
-                }
-                None if read::may_have_old_joins(state, &command.namespace)? => probe::MAY_BE_ELSEWHERE,
-                _ => 0,
-            };
+            let may_be_elsewhere =
+                has_first && home.is_none() && read::may_have_old_joins(state, &command.namespace)?;
+            let next = if may_be_elsewhere { probe::MAY_BE_ELSEWHERE } else { 0 };
             Ok::<_, ReadError>((home, checked.map(|()| RelayResponse { next, ..RelayResponse::default() })))
         })
         .await?;

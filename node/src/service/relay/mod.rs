@@ -10,6 +10,7 @@ mod join_order;
 mod joins;
 mod onward;
 mod probe;
+mod removals;
 mod send;
 mod take;
 

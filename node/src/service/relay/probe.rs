@@ -39,17 +39,15 @@ const NO_EXCHANGE: u64 = 2;
 /// The binding or route of the queue in `blocked` is stopped.
 const STOPPED: u64 = 3;
 /// A join does not fit its record.
-pub(super) const UNFIT_STEP: u64 = 4;
+const UNFIT_STEP: u64 = 4;
 const KEY_QUOTA: u64 = 5;
 const BYTE_QUOTA: u64 = 6;
 /// Too much waits for the queue. `pending` has the target partition, the messages and their bytes.
 const BACKLOG: u64 = 7;
-/// No refusal: the join's record may have ended.
-pub(super) const MAY_BE_OVER: u64 = 8;
-/// No refusal: the shard is relaying the removal of the name.
-pub(super) const REMOVING: u64 = 9;
+/// No refusal: the shard is relaying the removal or a step of the name.
+pub(super) const IN_TRANSIT: u64 = 8;
 /// No refusal: there is no record here, but one from before version 7 may be in any partition.
-pub(super) const MAY_BE_ELSEWHERE: u64 = 10;
+pub(super) const MAY_BE_ELSEWHERE: u64 = 9;
 
 /// The routes of a transaction's subjects and exchanges.
 pub(in crate::service) type Routes = (Vec<SubjectRoute>, Vec<ExchangeRoute>);

@@ -58,7 +58,7 @@ impl Service {
         Op::Relay(command.clone()).validate()?;
         match purpose {
             Purpose::Store => self.take_relay(&served, command).await,
-            Purpose::Probe if command.cargo() == Cargo::Joins => joins::answer(shard, &command).await,
+            Purpose::Probe if command.cargo() == Cargo::Joins => joins::answer(&served, &command).await,
             Purpose::Probe => probe::answer(shard, &command).await,
             Purpose::Follow(taken) => {
                 let (onward, _) = shard.read(|state| read::onward(state, &command, &taken)).await?;

@@ -269,9 +269,12 @@ impl Naive {
         message.headers.retain(|header| header.name != TIMEOUT_HEADER);
         let placing = self.transit.placing;
         if record.kind == "waiting_without_timer" && !home.is_paired {
+            home.is_accepted = true;
             self.transit.placing = Placing::Passing;
         }
+        self.transit.replaces_timer = record.kind == "waiting";
         let published = self.publish_decided(home, queue, &with_header(message, EVENT_HEADER, event));
+        self.transit.replaces_timer = false;
         self.transit.placing = placing;
         published?;
         Ok((Record::new("delivered", Value::Null), JoinOutcome::Delivered))
@@ -343,20 +346,22 @@ impl Naive {
         Ok(Record::new("waiting", then))
     }
 
-    /// Moves the timeout of a waiter for another partition with its timer. Returns when the timer is due.
+    /// Moves a waiter's record with its timer. Returns when the timer is due.
     pub(crate) fn move_timeout(
         &mut self,
         command: &Reschedule,
         id: &str,
+        position: u64,
         due_ms: u64,
     ) -> Result<u64, Refusal> {
-        let is_partitioned = self.whole_queue(&command.namespace, &command.queue)?.partitioning.is_some();
-        let kept = self.kv.get(&path(&command.namespace, id)).filter(|kept| kept.join_due_ms().is_some());
-        let record =
-            kept.and_then(Record::of).filter(|it| it.kind == "waiting" && it.body["queue"] == command.queue);
-        let Some(mut record) = record.filter(|_| is_partitioned) else { return Ok(due_ms) };
-        record.body["due_ms"] = due_ms.into();
+        let kept = self.kv.get(&path(&command.namespace, id)).filter(|kept| kept.is_join);
+        let is_its = |it: &Record| it.body["timer"] == position && it.body["queue"] == command.queue;
+        let Some(mut record) = kept.and_then(Record::of).filter(is_its) else { return Ok(due_ms) };
+        let is_foreign = record.body["due_ms"] != 0;
+        if is_foreign {
+            record.body["due_ms"] = due_ms.into();
+        }
         self.write_record(&Home::new(&command.namespace, true), id, &record, due_ms - self.now_ms, false)?;
-        Ok(due_ms + JOIN_TIMER_MARGIN_MS)
+        Ok(due_ms + u64::from(is_foreign) * JOIN_TIMER_MARGIN_MS)
     }
 }

@@ -17,17 +17,25 @@ impl Naive {
         self.kv.get(&path(namespace, key)).and_then(Record::of)
     }
 
-    /// Leaves a removal to partition 0, unless the key holds something here.
-    fn relay_removal(&mut self, namespace: &str, key: &str, queue: &str) -> Result<(), Refusal> {
+    /// Leaves a removal to partition 0, unless the key holds something here. Returns whether it did.
+    fn relay_removal(
+        &mut self,
+        namespace: &str,
+        key: &str,
+        queue: &str,
+        keeps_open: bool,
+    ) -> Result<bool, Refusal> {
         let is_vacant = !self.kv.contains_key(&path(namespace, key))
             || self.record_at(namespace, key).is_some_and(|record| record.kind == "relayed");
         if self.has_joins && is_vacant && partition(namespace) > 0 {
-            let join = Join { key: key.into(), queue: queue.into(), removes: true, ..Join::default() };
+            let join =
+                Join { key: key.into(), queue: queue.into(), removes: true, keeps_open, ..Join::default() };
             let way = Way::to_first(namespace, Cargo::Joins, "");
             self.check_outbox(&way)?;
             self.send_parcel(Parcel::new(way, vec![join.encode_to_vec().into()]));
+            return Ok(true);
         }
-        Ok(())
+        Ok(false)
     }
 
     pub(super) fn take_removal(&mut self, namespace: &str, join: &Join) -> Result<(), Refusal> {
@@ -36,8 +44,7 @@ impl Naive {
             Ok(())
         } else if queue.is_empty() {
             let put = Put { key, delete: true, ..Put::default() };
-            self.before_write(namespace, &put)?;
-            self.put(namespace, &put, false, false).map(drop)
+            self.write_key(namespace, &put, join.keeps_open).map(drop)
         } else if self.queues.contains_key(&path(namespace, &queue)) {
             self.cancel(namespace, &Cancel { queue, id: key, if_delayed: true, ..Cancel::default() })
         } else {
@@ -45,12 +52,21 @@ impl Naive {
         }
     }
 
-    /// Deleting a record leaves its waiter as a delayed message in its own partition.
-    pub(crate) fn before_write(&mut self, namespace: &str, put: &Put) -> Result<(), Refusal> {
-        if !put.delete || !["fan-in/", "event/"].iter().any(|prefix| put.key.starts_with(prefix)) {
-            return Ok(());
+    /// A client's write, which may delete a name.
+    pub(crate) fn write_key(&mut self, namespace: &str, put: &Put, keeps_open: bool) -> Result<u64, Refusal> {
+        if put.delete && ["fan-in/", "event/"].iter().any(|prefix| put.key.starts_with(prefix)) {
+            let is_open = |record: Record| record.is_open_fan_in() || record.kind.starts_with("waiting");
+            if keeps_open && self.record_at(namespace, &put.key).is_some_and(is_open) {
+                return Ok(0);
+            }
+            self.relay_removal(namespace, &put.key, "", keeps_open)?;
+            self.detach_waiter(namespace, put)?;
         }
-        self.relay_removal(namespace, &put.key, "")?;
+        self.put(namespace, put, false, true)
+    }
+
+    /// Deleting a record leaves its waiter as a delayed message in its own partition.
+    fn detach_waiter(&mut self, namespace: &str, put: &Put) -> Result<(), Refusal> {
         let Some(Record { kind, body }) = self.record_at(namespace, &put.key) else { return Ok(()) };
         let Some(due_ms @ 1..) = body["due_ms"].as_u64() else { return Ok(()) };
         let mut home = Home::new(namespace, true);
@@ -67,14 +83,17 @@ impl Naive {
         published
     }
 
-    /// Returns whether the cancel has ended a waiter without a timer.
+    /// Returns whether no message is left to cancel here.
     pub(crate) fn cancel_waiter(&mut self, namespace: &str, cancel: &Cancel) -> Result<bool, Refusal> {
         if cancel.position != 0 || !cancel.id.starts_with("event/") || fields::key(&cancel.id).is_err() {
             return Ok(false);
         }
-        if cancel.if_delayed {
-            self.relay_removal(namespace, &cancel.id, &cancel.queue)?;
+        let is_relayed =
+            cancel.if_delayed && self.relay_removal(namespace, &cancel.id, &cancel.queue, false)?;
+        if is_relayed && !self.queues.contains_key(&path(namespace, &cancel.queue)) {
+            return Ok(true);
         }
+        self.queue(namespace, &cancel.queue)?;
         self.reschedule_untimed(namespace, &cancel.queue, &cancel.id, 0)
     }
 }

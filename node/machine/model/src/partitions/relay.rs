@@ -57,6 +57,16 @@ impl Naive {
         Ok(Reply::Relayed { next, blocked, onward })
     }
 
+    /// What a queue took before version 7 stays taken when it is deleted.
+    pub(crate) fn keep_older_markers(&mut self, queue: u64, name: &str) {
+        for (&(space, id, source, cargo), marker) in &self.transit.markers {
+            if self.has_joins && id == queue && cargo == Cargo::Unplaced {
+                let next = self.transit.passed.entry((space, source, name.into())).or_default();
+                *next = marker.next.max(*next);
+            }
+        }
+    }
+
     /// An exchange's copies end with their queue, and what is below `passed` was taken. The rest waits.
     fn discard_routed(&mut self, command: &Relay, passed: u64, missing: Refusal) -> Outcome {
         let gone =

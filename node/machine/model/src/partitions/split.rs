@@ -156,8 +156,7 @@ impl Naive {
         let queue = queues.get_mut(&path(namespace, name)).expect("the caller has found it");
         // Pending copies never keep a forwarded message out.
         let pressure = queue.pressure.take_if(|_| transit.source == Source::Rule);
-        let is_relayed = matches!(transit.placing, Placing::Arrived | Placing::Passing);
-        let positions = queue.take_in(messages, is_relayed, transit.is_joining, *now_ms, told, effects);
+        let positions = queue.take_in(messages, transit, *now_ms, told, effects);
         queue.pressure = pressure.or_else(|| queue.pressure.take());
         for run in positions.iter().flatten().filter(|run| !run.duplicate) {
             let index = (run.first_position - 1 - queue.before) as usize;

@@ -117,6 +117,8 @@ pub struct Transit {
     pub(crate) placing: Placing,
     /// The message of a fan-in or an event is being published.
     pub(crate) is_joining: bool,
+    /// That message takes the place of its timer.
+    pub(crate) replaces_timer: bool,
     /// Where the messages come from that are being stored.
     pub(crate) source: Source,
     /// What the current command has sent.

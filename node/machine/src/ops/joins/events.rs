@@ -14,7 +14,7 @@ use super::home::{Encoded, Home, decode, in_transit, with_header};
 use crate::command::{Join, JoinOutcome};
 use crate::error::Stop;
 use crate::ids;
-use crate::joins::{self, Continuation, Found, Record};
+use crate::joins::{self, Continuation, Found, Joining, Record};
 use crate::limits::{JOIN_RETRY_MS, JOIN_TIMER_MARGIN_MS};
 use crate::message::Message;
 use crate::names::KvKey;
@@ -115,7 +115,8 @@ pub(super) fn signal<S: Store>(
         Some(Record::Waiting(then)) => match take_timer(tx, home, &join.key, &then)? {
             Some(mut message) => {
                 message.headers.retain(|header| header.name != TIMEOUT_HEADER);
-                replace_timer(tx, home, &then.queue, &with_header(message, EVENT_HEADER, &join.event))?;
+                let message = with_header(message, EVENT_HEADER, &join.event);
+                Joining::Replacing.during(tx, |tx| replace_timer(tx, home, &then.queue, &message))?;
                 (Record::Delivered, JoinOutcome::Delivered)
             }
             None => (Record::Late(join.event.clone()), JoinOutcome::Late),
@@ -124,7 +125,8 @@ pub(super) fn signal<S: Store>(
             let message = with_header(decode(then.message()), EVENT_HEADER, &join.event);
             let outer = tx.placing;
             if !home.is_paired {
-                // The waiter was confirmed, so the queue's limits can no longer refuse it for its size.
+                // The waiter was confirmed, so the queue's limits can no longer refuse it.
+                home.is_accepted = true;
                 tx.placing = Placing::Passing;
             }
             let published = replace_timer(tx, home, &then.queue, &message);
@@ -271,24 +273,27 @@ pub(super) fn time_out_surplus_waiter<S: Store>(
     home.publish(tx, &join.queue, &with_header(message, TIMEOUT_HEADER, reason))
 }
 
-/// If the message is a timer that a deadline replaces, moves that deadline. Returns when the message is due.
+/// If the message is a timer, moves the expiry and the deadline of its record. Returns when it is due.
 pub(in crate::ops) fn reschedule_timer<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
+    name: &str,
     position: u64,
     due_ms: u64,
 ) -> Result<u64, Stop> {
-    let name = tx.queue(queue)?.partitioning.as_ref().map(|row| row.name.clone());
-    let Some(name) = name.filter(|_| tx.version >= JOINS) else { return Ok(due_ms) };
+    if tx.version < JOINS {
+        return Ok(due_ms);
+    }
     let id = stored(tx, queue, position)?.id;
     let Ok(key) = KvKey::of(&id) else { return Ok(due_ms) };
     match joins::read(&tx.rows, queue.namespace, key)? {
-        Found::Record(Record::Waiting(then)) if then.due_ms != 0 && then.queue == name => {
+        Found::Record(Record::Waiting(then)) if then.timer == Some(position) && then.queue == name => {
             let due_ms = due_ms.max(tx.now_ms);
-            let record = Record::Waiting(then.due_at(due_ms));
+            let is_foreign = then.due_ms != 0;
+            let record = Record::Waiting(if is_foreign { then.due_at(due_ms) } else { then });
             let waits_ms = due_ms - tx.now_ms;
             super::write(tx, queue.namespace, &id, &record, waits_ms, Writer::Join { needs_quota: false })?;
-            Ok(due_ms.saturating_add(JOIN_TIMER_MARGIN_MS))
+            Ok(due_ms.saturating_add(if is_foreign { JOIN_TIMER_MARGIN_MS } else { 0 }))
         }
         _ => Ok(due_ms),
     }

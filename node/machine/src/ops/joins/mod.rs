@@ -17,7 +17,7 @@ use quorate_terms::partitions;
 
 pub(super) use self::events::reschedule_timer;
 use self::home::{Home, decode};
-pub(super) use self::removal::{before_write, cancel_waiter, may_delete_record};
+pub(super) use self::removal::{cancel_waiter, may_delete_record, write_key};
 pub(super) use self::untimed::{reschedule_untimed, withdraw_timers};
 use super::put::{self, Writer};
 use crate::command::{Cargo, Join, JoinKind, JoinOutcome, Parcel, Put, Transact};
@@ -139,7 +139,8 @@ fn send<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, to: Transit, join: &Join) 
     // A timeout's message has no place in the order of the steps.
     let key = if join.kind() == JoinKind::Timeout { Bytes::new() } else { decode(join.message.clone()).key };
     let lane = if join.removes { joins::removal_lane(&join.key) } else { joins::lane(&join.queue, &key) };
-    transit::push(tx, namespace, to, StoredParcel { parcel, lane, ..StoredParcel::default() }).map(drop)
+    let name = if join.removes { 0 } else { joins::removal_lane(&join.key) };
+    transit::push(tx, namespace, to, StoredParcel { parcel, lane, name, ..StoredParcel::default() }).map(drop)
 }
 
 /// A step's message without a key, id or partition stays in the step's partition, as its other messages do.

@@ -13,8 +13,8 @@ use crate::ops::cancel::cancel;
 use crate::ops::put;
 use crate::reply::Refusal;
 use crate::store::Store;
-use crate::tables::QueueId;
-use crate::tables::row::Transit;
+use crate::tables::key;
+use crate::tables::row::{self, Transit};
 use crate::transit;
 use crate::tx::Tx;
 use crate::versions::JOINS;
@@ -24,28 +24,32 @@ pub(in crate::ops) fn may_delete_record(put: &Put) -> bool {
     put.delete && (put.key.starts_with(FAN_IN_PREFIX) || put.key.starts_with(EVENT_PREFIX))
 }
 
-/// Before a client's write. Deleting a name in any partition frees it, as it does without partitions.
-pub(in crate::ops) fn before_write<S: Store>(
+/// Applies a client's write, and returns the key's version. Deleting a name in any partition frees it, as it
+/// does without partitions.
+pub(in crate::ops) fn write_key<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,
     namespace: &str,
     put: &Put,
-) -> Result<(), Stop> {
-    if tx.version < JOINS || !may_delete_record(put) {
-        return Ok(());
+    keeps_open: bool,
+) -> Result<u64, Stop> {
+    if tx.version >= JOINS && may_delete_record(put) {
+        match joins::read(&tx.rows, id, KvKey::of(&put.key)?)? {
+            Found::Record(record) if keeps_open && record.is_open() => return Ok(0),
+            Found::Record(record) => events::detach_waiter(tx, id, &put.key, &record)?,
+            Found::Nothing => {
+                relay(tx, id, namespace, Join { key: put.key.clone(), keeps_open, ..Join::default() })?
+            }
+            Found::Other => {}
+        }
     }
-    match joins::read(&tx.rows, id, KvKey::of(&put.key)?)? {
-        Found::Record(record) => events::detach_waiter(tx, id, &put.key, &record),
-        Found::Nothing => relay(tx, id, namespace, &put.key, ""),
-        Found::Other => Ok(()),
-    }
+    put::put(tx, id, put)
 }
 
 /// Cancels a waiter that has no timer here. Returns whether that is all there is to do. Only a cancel that
 /// cannot fail is relayed, because its transaction does not learn the result.
 pub(in crate::ops) fn cancel_waiter<S: Store>(
     tx: &mut Tx<'_, S>,
-    queue: QueueId,
     namespace: &str,
     command: &Cancel,
 ) -> Result<bool, Stop> {
@@ -53,11 +57,16 @@ pub(in crate::ops) fn cancel_waiter<S: Store>(
         return Ok(false);
     }
     let Ok(key) = KvKey::of(&command.id) else { return Ok(false) };
-    let id = queue.namespace;
+    let id = lookup::namespace(&tx.rows, namespace)?;
+    let queue = lookup::queue(&tx.rows, namespace, &command.queue);
     if command.if_delayed && matches!(joins::read(&tx.rows, id, key)?, Found::Nothing) {
-        return relay(tx, id, namespace, &command.id, &command.queue).map(|()| false);
+        let removal = Join { key: command.id.clone(), queue: command.queue.clone(), ..Join::default() };
+        relay(tx, id, namespace, removal)?;
+        // Only partition 0 has every queue.
+        let is_missing = matches!(queue, Err(Stop::Refused(Refusal::UnknownQueue(_))));
+        return Ok(is_missing && Home::new(id, namespace, false).partition > 0);
     }
-    reschedule_untimed(tx, queue, &command.queue, &command.id, 0)
+    reschedule_untimed(tx, queue?, &command.queue, &command.id, 0)
 }
 
 /// Applies a relayed deletion or cancel.
@@ -70,8 +79,7 @@ pub(super) fn take<S: Store>(tx: &mut Tx<'_, S>, namespace: &str, join: &Join) -
     }
     if join.queue.is_empty() {
         let delete = Put { key, delete: true, ..Put::default() };
-        before_write(tx, id, namespace, &delete)?;
-        return put::put(tx, id, &delete).map(drop);
+        return write_key(tx, id, namespace, &delete, join.keeps_open).map(drop);
     }
     match cancel(
         tx,
@@ -84,12 +92,16 @@ pub(super) fn take<S: Store>(tx: &mut Tx<'_, S>, namespace: &str, join: &Join) -
 }
 
 /// Sends a removal to partition 0, unless this is that one.
-fn relay<S: Store>(tx: &mut Tx<'_, S>, id: u32, namespace: &str, key: &str, queue: &str) -> Result<(), Stop> {
+fn relay<S: Store>(tx: &mut Tx<'_, S>, id: u32, namespace: &str, removal: Join) -> Result<(), Stop> {
     let here = Home::new(id, namespace, false);
     if here.partition == 0 {
         return Ok(());
     }
     let to = Transit { cargo: Cargo::Joins.into(), ..here.outbox() };
     transit::check_room(tx, id, &to)?;
-    Ok(send(tx, id, to, &Join { key: key.into(), queue: queue.into(), removes: true, ..Join::default() })?)
+    let place = key::transit(id, &to);
+    send(tx, id, to, &Join { removes: true, ..removal })?;
+    let outbox: Transit = row::get(&tx.rows, &place)?.unwrap_or_default();
+    let last_removal = tx.sent.span.map_or(0, |span| span.last);
+    Ok(tx.put_message(&place, &Transit { last_removal, ..outbox })?)
 }

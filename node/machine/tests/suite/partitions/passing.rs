@@ -154,3 +154,16 @@ fn messages_without_a_key_avoid_a_full_partition_0_and_are_refused_when_all_are_
     let refused = cluster.run(0, publish("", "jobs", &[Message::default()]));
     assert!(matches!(refused, Err(Refusal::QueueFull { .. })), "{refused:?}");
 }
+
+#[test]
+fn recreated_queue_does_not_get_what_it_took_in_version_6_again() {
+    let mut cluster = Cluster::modelled().defining([plain("mail").into()]);
+    cluster.ok(3, transact(&bound(3), "mail", &assigned(0, "a")));
+    let relay = Relay { floor: 0, ..cluster.relay_of((3, 0), Cargo::Unplaced) };
+    cluster.world(0).version = Some(OUTBOXES);
+    cluster.deliver(0, &relay);
+    cluster.world(0).version = None;
+    cluster.ok(0, delete("mail"));
+    cluster.define(plain("mail"));
+    assert_eq!(cluster.bodies(0, "mail"), "");
+}

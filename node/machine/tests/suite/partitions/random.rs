@@ -47,6 +47,8 @@ enum Step {
     Joins(u32, Vec<Join>),
     /// Cancels the waiter of a step if that is set, and otherwise deletes its name.
     Remove(u32, Join, bool),
+    /// Steps, with the deletion of the first one's name.
+    Reuse(u32, Vec<Join>),
     /// These partitions are down.
     Avoid(BTreeSet<u32>),
     Consume {
@@ -121,6 +123,7 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(at, queue, count, fails)| Step::Consume { at, queue, count, fails }),
         6 => (at(), collection::vec(any_step(&NAMES), 1..3)).prop_map(|(at, joins)| Step::Joins(at, joins)),
         3 => (at(), any_step(&NAMES), flag()).prop_map(|(at, join, cancels)| Step::Remove(at, join, cancels)),
+        2 => (at(), collection::vec(any_step(&NAMES), 1..3)).prop_map(|(at, joins)| Step::Reuse(at, joins)),
         1 => collection::btree_set(1..PARTITIONS, 0..3).prop_map(Step::Avoid),
         16 => send,
         5 => any::<Index>().prop_map(Step::Arrive),
@@ -226,6 +229,10 @@ impl Run {
             }
             Step::Joins(at, joins) => drop(self.cluster.run(at, steps(at, joins))),
             Step::Remove(at, join, cancels) => drop(self.cluster.run(at, removal(at, &join, cancels))),
+            Step::Reuse(at, joins) => {
+                let deletion = removal(at, &joins[0], false);
+                drop(self.cluster.run(at, Transact { joins, ..deletion }));
+            }
             Step::Avoid(down) => {
                 self.cluster
                     .ok(0, AvoidPartitions { namespace: String::new(), partitions: Vec::from_iter(down) });

@@ -254,3 +254,98 @@ async fn signal_that_follows_a_step_does_not_overtake_its_deletion_of_the_name()
         assert_eq!(outcome(client.transaction().ack(&charge).signal("e", &1)).await, StepOutcome::Kept);
     }
 }
+
+#[tokio::test]
+async fn waiter_of_a_limited_queue_is_delivered_whatever_its_size_or_shows_as_cancelled() {
+    let (_cluster, client) = start(2).await;
+    let limited = QueueSettings { max_bytes: Some(20), ..QueueSettings::default() };
+    client.queues().update("q", &limited, 1).await.unwrap();
+    let options = SubscriptionOptions::default().keep_status(DAY);
+    client.subscriptions("q").set_options("default", &options).await.unwrap();
+    let queue = client.queue::<u32>("q");
+    for name in ["woken", "cancelled"] {
+        let waiter = client.transaction().wait_for_event(name, DAY, &queue, Message::new(1).partition(1));
+        waiter.commit().await.unwrap();
+    }
+    client.queues().cancel("q", "event/cancelled").await.unwrap();
+    assert_eq!(queue.status("event/cancelled").await.unwrap().unwrap().state, MessageState::Done);
+    assert_eq!(outcome(client.transaction().signal("woken", &1)).await, StepOutcome::Delivered);
+    assert_eq!(length(&client, "q").await, 1);
+}
+
+#[tokio::test]
+async fn children_do_not_overtake_their_parents_deletion_of_a_new_or_open_name() {
+    let (_cluster, client) = start(2).await;
+    create(&client, "lines", 0).await;
+    let lines = client.queue::<u32>("lines");
+    let mut consumer = lines.consumer().attach().await.unwrap();
+    let _worker = client.queue::<u32>("q").worker().start(move |job: Job<u32>| {
+        std::future::ready(
+            job.local().transaction().delete(&format!("fan-in/{}", job.value)).publish(&lines, 1),
+        )
+    });
+    let queue = client.queue::<u32>("q");
+    for name in (0..20).map(|round| round / 2) {
+        let child = || client.transaction().fan_in(&name.to_string(), (0, 2), &queue, 0);
+        publish(&client, [Message::new(name).partition(1)]).await;
+        assert_eq!(outcome(child().ack(&next(&mut consumer).await)).await, StepOutcome::Kept);
+        // It returns after the deletion has arrived.
+        client.partition(1).transaction().signal("later", &1).commit().await.unwrap();
+        assert_eq!(outcome(child()).await, StepOutcome::Duplicate);
+    }
+}
+
+#[tokio::test]
+async fn cancel_from_any_partition_does_not_overtake_its_waiter() {
+    let (_cluster, client) = start(3).await;
+    create(&client, "checks", 0).await;
+    let checks = client.queue::<u32>("checks");
+    let mut consumer = checks.consumer().attach().await.unwrap();
+    let target = checks.clone();
+    let _worker = client.queue::<u32>("q").worker().start(move |job: Job<u32>| {
+        let waits = job.transaction().wait_for_event(&job.value.to_string(), DAY, &target, 0);
+        std::future::ready(waits.publish(&target, 1))
+    });
+    for name in 0..20 {
+        publish(&client, [Message::new(name).partition(1)]).await;
+        let check = next(&mut consumer).await;
+        let id = format!("event/{name}");
+        if name % 2 == 0 {
+            client.queues().cancel("checks", id.as_str()).await.unwrap();
+        } else {
+            client
+                .partition(2)
+                .transaction()
+                .cancel_if_delayed("checks", id.as_str())
+                .commit()
+                .await
+                .unwrap();
+        }
+        let signal = client.transaction().ack(&check).signal(&name.to_string(), &1);
+        assert_eq!(outcome(signal).await, StepOutcome::Late);
+    }
+}
+
+#[tokio::test]
+async fn deletion_does_not_overtake_a_signal() {
+    let (_cluster, client) = start(2).await;
+    for name in ["receipts", "ship"] {
+        create(&client, name, 0).await;
+    }
+    let receipts = client.queue::<u32>("receipts");
+    let mut consumer = receipts.consumer().attach().await.unwrap();
+    let step =
+        move |job: Job<u32>| std::future::ready(job.transaction().signal("e", &1).publish(&receipts, 1));
+    let _worker = client.queue::<u32>("q").worker().start(step);
+    for _ in 0..20 {
+        client
+            .transaction()
+            .wait_for_event("e", DAY, &client.queue::<u32>("ship"), 0)
+            .commit()
+            .await
+            .unwrap();
+        publish(&client, [Message::new(0).partition(1)]).await;
+        client.transaction().ack(&next(&mut consumer).await).delete("event/e").commit().await.unwrap();
+        assert_eq!(client.queues().stat("ship", "").await.unwrap().delayed, 0);
+    }
+}

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)] // a test fails by panicking
 
 mod admin;
+mod draining;
 mod flow;
 mod joins;
 mod outage;

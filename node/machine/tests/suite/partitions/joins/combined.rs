@@ -198,3 +198,38 @@ fn wait_and_signal_commit_together_in_an_entry_whose_work_budget_is_used_up() {
     let [Ok(Reply::Transacted(done))] = &replies[..] else { panic!("{replies:?}") };
     assert_eq!(Vec::from_iter(done.outcomes()), [Kept, Delivered]);
 }
+
+#[test]
+fn deletion_beside_a_step_spares_an_open_name_and_frees_an_ended_one() {
+    for at in [0, 2] {
+        let mut cluster = start();
+        cluster.ok(0, steps(0, [child(0, 2, "jobs"), signal("e"), wait("e", "parts", 1)]));
+        cluster.ok(at, Transact { joins: vec![child(1, 2, "jobs")], ..deletion(at, "fan-in/f") });
+        cluster.ok(at, Transact { joins: vec![signal("e")], ..deletion(at, "event/e") });
+        cluster.drain();
+        assert_eq!(cluster.ready("jobs"), ["0 d -"]);
+        assert_eq!(cluster.step(0, wait("e", "parts", 1)), Delivered);
+    }
+}
+
+#[test]
+fn waiters_that_fill_their_queue_do_not_keep_signals_out() {
+    let mut cluster = start();
+    cluster.ok(0, steps(0, [wait("a", "jobs", 0), wait("b", "jobs", 0)]));
+    cluster.ok(0, set_limit("jobs", 1));
+    cluster.step(1, wait("relayed", "jobs", 0));
+    assert_eq!(["a", "b", "relayed"].map(|name| cluster.step(0, signal(name))), [Delivered; 3]);
+    assert_eq!(cluster.ready("jobs").len(), 2);
+    cluster.define(set_limit("jobs", 3));
+    assert_eq!(cluster.ready("jobs").len(), 3);
+}
+
+#[test]
+fn rescheduled_waiter_keeps_its_record() {
+    let mut cluster = start();
+    cluster.step(0, wait("e", "jobs", 0));
+    let deliver_at_ms = read::now_ms(cluster.store(0)).expect("the time") + 3 * KEPT_MS;
+    cluster.ok(0, Reschedule { queue: "jobs".into(), position: 1, deliver_at_ms, ..Reschedule::default() });
+    cluster.pass_time(2 * KEPT_MS);
+    assert_eq!(cluster.step(0, signal("e")), Delivered);
+}
