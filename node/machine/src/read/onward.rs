@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::error::ReadError;
-use super::transit::in_transit;
+use super::transit::outboxes;
 use crate::command::{AvoidPartitions, Cargo, Relay};
 use crate::limits::ONWARD_QUESTION_MAX;
 use crate::lookup;
@@ -62,7 +62,13 @@ fn taken_before_joins(
     let Some(queue) = lookup::find_queue(store, namespace, name)? else { return Ok(None) };
     let marker: Option<Relayed> = row::get(store, &key::relayed(queue, outbox.source, Cargo::Unplaced))?;
     let Some(span) = marker.and_then(|marker| marker.onward) else { return Ok(None) };
-    Ok(in_transit(store, span)?.and(marker))
+    // If the source is in this shard too, the span may include its own parcels, which wait for this answer.
+    for placed in outboxes(store, Some(&outbox.namespace))?.iter().filter(|it| it.queue == outbox.queue) {
+        if let Some(&first) = parcel_numbers(store, &placed.key, span.first..span.last + 1)?.first() {
+            return Ok(marker.map(|marker| Relayed { onward: Some(Span { first, last: first }), ..marker }));
+        }
+    }
+    Ok(None)
 }
 
 /// The partitions of a namespace that messages without a key avoid.

@@ -92,7 +92,8 @@ impl Service {
             return Err(CommandError::Internal("unexpected reply type from the state machine".into()));
         };
         // Before version 7, a source trims and confirms all that is taken, so that has to have arrived.
-        if let Some(span) = onward {
+        // For a queue, `pending` tells that: the span may include the source's own parcels.
+        if let Some(span) = onward.filter(|_| outbox.queue.is_empty()) {
             // Waiting for a blocked outbox would keep the source's other relays from their turns.
             served.arrived(span, if served.is_blocked(span)? { Duration::ZERO } else { CALL_WAIT }).await?;
         }
@@ -100,7 +101,7 @@ impl Service {
         if outbox.cargo().is_passed_on() {
             pending = served.await_onward(&outbox, &numbers).await?;
         }
-        if !pending.is_empty() && planted(Bug::OnwardBlocksSource) {
+        if !pending.is_empty() && (onward.is_some() || planted(Bug::OnwardBlocksSource)) {
             return Err(CommandError::InTransit("an earlier message has not arrived".into()));
         }
         let blocked = blocked.map(|refusal| refusal.to_string()).unwrap_or_default();

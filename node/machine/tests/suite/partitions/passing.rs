@@ -167,3 +167,17 @@ fn recreated_queue_does_not_get_what_it_took_in_version_6_again() {
     cluster.define(plain("mail"));
     assert_eq!(cluster.bodies(0, "mail"), "");
 }
+
+#[test]
+fn parcel_of_version_6_does_not_wait_for_itself_in_the_shard_of_partition_0() {
+    let mut cluster = with_two_partitions();
+    cluster.world(0).version = Some(OUTBOXES);
+    for body in ["a", "b"] {
+        cluster.ok(2, transact(&bound(2), "mail", &assigned(1, body)));
+        cluster.deliver(0, &Relay { floor: 0, ..cluster.relay_of((2, 0), Cargo::Unplaced) });
+    }
+    let relay = cluster.relay_of((2, 0), Cargo::Unplaced);
+    assert_eq!(cluster.pending(&relay), [0, 1]);
+    cluster.forward_to(1);
+    assert!(cluster.pending(&relay).is_empty());
+}
