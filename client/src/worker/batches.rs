@@ -125,7 +125,6 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 _ = &mut stop => Ok(false),
                 gathered = async {
                     self.consumer.keeping_untaken(self.reruns.pace.wait()).await;
-                    self.consumer.extend_untaken();
                     self.gather(&mut batch, size, linger).await
                 } => gathered.map(|()| true),
             };
@@ -169,11 +168,13 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         let (mut until, mut partition) = (None, 0);
         while batch.len() < size {
             let next = match until {
-                None => self.first().await,
-                Some(until) => match timeout_at(until, self.consumer.next_in(partition)).await {
-                    Ok(next) => next,
-                    Err(_) => return Ok(()),
-                },
+                None => self.first().await.inspect(|_| self.consumer.extend_untaken()),
+                Some(until) => {
+                    match timeout_at(until, keeping(batch, self.consumer.next_in(partition))).await {
+                        Ok(next) => next,
+                        Err(_) => return Ok(()),
+                    }
+                }
             };
             if let Some(delivery) = self.arrived(next)? {
                 delivery.excuse(); // it is settled, or its lease is lost
