@@ -37,13 +37,8 @@ impl Wanted {
     /// Whether the members are exactly the wanted nodes, and all vote.
     pub(super) fn is_met(&self, membership: &Membership) -> bool {
         let is_settled = membership.committed && !membership.is_joint();
-        let votes = |name: &String| membership.named(name).any(|member| membership.is_voter(member.id));
-        // A move must not wait for the other nodes that a recovery has lost.
-        let may_lack = |name: &String| self.was_recovered && self.entry.is_active && *name != self.entry.to;
-        let nodes = || self.entry.nodes.iter();
-        is_settled
-            && membership.members.len() == nodes().filter(|name| votes(name)).count()
-            && nodes().all(|name| votes(name) || may_lack(name))
+        let voting = self.entry.nodes.iter().filter(|name| votes(membership, name));
+        is_settled && membership.members.len() == voting.count() && self.all_vote(membership)
     }
 
     /// The members that are not wanted, voters or learners.
@@ -52,12 +47,20 @@ impl Wanted {
         surplus.map(|member| member.id).filter(|id| membership.is_voter(*id) == voters).collect()
     }
 
+    /// A move must not wait for the nodes that a recovery has lost, so those do not count.
     fn all_vote(&self, membership: &Membership) -> bool {
-        self.entry
-            .nodes
-            .iter()
-            .all(|name| membership.named(name).any(|member| membership.is_voter(member.id)))
+        let is_lost = |name: &String| {
+            self.was_recovered
+                && self.entry.is_active
+                && *name != self.entry.to
+                && membership.named(name).next().is_none()
+        };
+        self.entry.nodes.iter().all(|name| votes(membership, name) || is_lost(name))
     }
+}
+
+fn votes(membership: &Membership, name: &str) -> bool {
+    membership.named(name).any(|member| membership.is_voter(member.id))
 }
 
 impl Parts {

@@ -120,6 +120,9 @@ impl Service {
         mut steps: S,
     ) -> Result<ReceiverStream<Result<Bytes, QueryError>>, QueryError> {
         let (cluster_id, served) = (self.me()?.cluster_id, self.served(id).ok_or(Unavailable::NoQuorum)?);
+        if self.0.directory.lacks_recovery(&served.shard.replica) {
+            return Err(Unavailable::ShardDown(id).into());
+        }
         Ok(self.stream_backup(|pieces| async move {
             let opened = timeout(PAUSE_MAX, open_paused(&served, cluster_id, &mut steps, &pieces)).await;
             let backup = opened.map_err(|_| Unavailable::ShardDown(id))??;

@@ -99,6 +99,7 @@ fn former_majority_of_a_data_shard_does_not_serve_while_the_recovered_node_is_do
         let plan = || run(&cluster, "cluster recover plan --shard 1").stdout;
         until("they have the catalogue", s(60), || plan().contains("lack the shard's last").then_some(()));
         assert_ne!(run(&cluster, "publish q lost --namespace shop --timeout 5s").code, 0);
+        assert_eq!(run(&cluster, "cluster status").code, 4);
 
         if recovers_again {
             recover(&cluster, " --shard 1");
@@ -141,13 +142,14 @@ fn recovered_node_gives_way_if_shard_0_has_gone_on_without_it() {
 }
 
 #[test]
-fn recovered_shard_has_a_quorum_and_its_lost_nodes_are_removed_one_by_one() {
+fn recovered_shard_has_a_quorum_and_its_nodes_are_removed_one_by_one() {
     let mut cluster = start(3, &[]);
     pin(&cluster, place(&cluster, "shop"), [3, 4, 5]);
     [4, 5].into_iter().for_each(|index| cluster.kill(index));
     recover(&cluster, " --shard 1");
     until("a quorum of one", s(60), || (shards(&cluster)[1]["tolerance"] == 0).then_some(()));
-    for name in ["n5", "n6"] {
+    run(&cluster, "cluster status").ok();
+    for name in ["n4", "n5", "n6"] {
         run(&cluster, &format!("cluster remove {name} --timeout 60s")).ok();
     }
     until("three voters", s(60), || (shards(&cluster)[1]["tolerance"] == 1).then_some(()));

@@ -259,8 +259,8 @@ impl Directory {
         self.catalogue().layout.shard(id).map_or(0, |entry| entry.numbers_from)
     }
 
-    /// Whether a replica's state lacks that recovery. What its group confirmed would be lost when the recovered
-    /// replica returns.
+    /// Whether a replica's state lacks that recovery. What its group confirmed would be lost when the
+    /// recovered replica returns.
     pub fn lacks_recovery(&self, replica: &quorate_raft::Replica) -> bool {
         let recorded = self.last_recovery(replica.me().shard);
         recorded > 0 && read::numbers_from(&replica.state().read()).is_ok_and(|own| own < recorded)

@@ -58,7 +58,7 @@ impl Cluster for Api {
         let accounts = self.0.accounts(&context).await.map_err(Failure::from)?;
         let layout = self.0.directory().layout();
         let mut replicas: Vec<_> =
-            accounts.into_iter().flat_map(|node| replicas_out(node, &layout)).collect();
+            accounts.iter().flat_map(|node| replicas_out(node, &accounts, &layout)).collect();
         // A client that does not know of shards would take their replicas for more members.
         replicas.retain(|replica| replica.shard == FIRST || who.shard.is_some());
         // A replica that has moved away is deleted a moment later.
@@ -258,9 +258,13 @@ impl Cluster for Api {
 }
 
 /// A node's own account of its replicas. Those that it should have and does not report are unreachable.
-fn replicas_out(mut account: NodeStatus, layout: &Layout) -> Vec<v1::ReplicaStatus> {
+fn replicas_out(account: &NodeStatus, all: &[NodeStatus], layout: &Layout) -> Vec<v1::ReplicaStatus> {
     let (name, is_down) = (&account.name, account.replicas.is_none());
-    let mut replicas = account.replicas.take().unwrap_or_default();
+    let mut replicas = account.replicas.clone().unwrap_or_default();
+    for replica in &mut replicas {
+        // One that lacks the last recovery serves nothing.
+        replica.voter &= layout.shard(replica.shard).is_none_or(|it| replica.numbers_from >= it.numbers_from);
+    }
     let votes = |entry: &&ShardEntry| {
         entry.is_active && entry.to != *name && (entry.wants(name) || is_down && entry.uses(name))
     };
@@ -270,12 +274,23 @@ fn replicas_out(mut account: NodeStatus, layout: &Layout) -> Vec<v1::ReplicaStat
             replicas.push(ReplicaStatus {
                 shard,
                 role: "unreachable".into(),
-                voter: true,
+                voter: !has_all_recovered_voters(all, shard),
                 ..Default::default()
             });
         }
     }
-    replicas.into_iter().map(|replica| replica_out(&account, replica)).collect()
+    replicas.into_iter().map(|replica| replica_out(account, replica)).collect()
+}
+
+/// The catalogue still lists the nodes that a recovery has lost, but they do not vote.
+fn has_all_recovered_voters(all: &[NodeStatus], shard: u32) -> bool {
+    let replicas = || {
+        all.iter()
+            .flat_map(|node| node.replicas.iter().flatten())
+            .filter(|it| it.shard == shard && it.data_loss_epoch > 0)
+    };
+    let voters = replicas().filter(|it| it.voter).count();
+    replicas().any(|it| it.role == "leader" && it.voters as usize == voters)
 }
 
 fn replica_out(account: &NodeStatus, replica: ReplicaStatus) -> v1::ReplicaStatus {
