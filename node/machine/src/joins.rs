@@ -34,7 +34,7 @@ pub(crate) enum Joining {
     Yes,
     /// It needs no byte quota, which its name has passed when it began.
     Exempt,
-    /// It also takes the place of its timer, so a full queue does not refuse it. Otherwise waiters could keep
+    /// It also takes the place of its timer, so no limit on length refuses it. Otherwise waiters could keep
     /// their own signals out.
     Replacing,
 }
@@ -214,9 +214,10 @@ impl Record {
         }
     }
 
-    /// Whether it is an incomplete fan-in, or a waiter that no signal has reached.
+    /// Whether it is an incomplete fan-in, or an event that lacks its signal or its waiter.
     pub(crate) fn is_open(&self) -> bool {
-        self.open_children().is_some() || matches!(self, Self::Waiting(_) | Self::WaitingWithoutTimer(_))
+        self.open_children().is_some()
+            || matches!(self, Self::Waiting(_) | Self::WaitingWithoutTimer(_) | Self::Early(_))
     }
 
     /// When the state machine has to act on it; 0: never.

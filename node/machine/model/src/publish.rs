@@ -214,9 +214,8 @@ impl Queue {
             return Ok(());
         }
         self.pressure.clone().map_or(Ok(()), Err)?;
-        let counted = || self.subs.iter().filter(|_| !replaces_timer);
-        let sizes = || counted().map(|(_, sub)| Self::size(&self.messages, sub));
-        let longest = sizes().map(|(length, _)| length).max().unwrap_or(0);
+        let sizes = || self.subs.values().map(|sub| Self::size(&self.messages, sub));
+        let longest = sizes().map(|(length, _)| length).max().filter(|_| !replaces_timer).unwrap_or(0);
         let biggest = sizes().map(|(_, bytes)| bytes).max().unwrap_or(0);
         let count = fresh.len() as u64;
         if self.settings.on_full() == OnFull::DropOldest {
@@ -233,7 +232,7 @@ impl Queue {
                 }
             }
         }
-        for (name, sub) in counted() {
+        for (name, sub) in self.subs.iter().filter(|_| !replaces_timer) {
             let (holds, limit) = (Self::size(&self.messages, sub).0, sub.settings.max_lag);
             if limit > 0 && holds + count > limit && sub.settings.on_lag() != OnFull::DropOldest {
                 return Err(Refusal::LagReached { subscription: name.clone(), holds, more: count, limit });

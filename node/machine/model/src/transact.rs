@@ -83,14 +83,19 @@ impl Naive {
         for nth in 0..command.publish.len() as u32 {
             self.publish_part(command, nth, &mut done)?;
         }
+        let is_continued = |key: &str| {
+            let first = command.joins.iter().find(|join| join.key == key);
+            first.is_some_and(|it| [JoinKind::Child, JoinKind::Signal].contains(&it.kind()))
+        };
         for put in &command.put {
             fields::put(put)?;
-            let first = command.joins.iter().find(|join| join.key == put.key);
-            let keeps_open = first.is_some_and(|it| [JoinKind::Child, JoinKind::Signal].contains(&it.kind()));
-            done.versions.push(self.write_key(&command.namespace, put, keeps_open)?);
+            done.versions.push(self.write_key(&command.namespace, put, is_continued(&put.key))?);
         }
         for (nth, join) in (command.publish.len() as u32..).zip(&command.joins) {
             self.join(&command.namespace, join, &command.joins, nth, &mut done)?;
+        }
+        for put in command.put.iter().filter(|put| put.delete && is_continued(&put.key)) {
+            self.write_key(&command.namespace, put, true)?;
         }
         Ok(done)
     }

@@ -36,7 +36,7 @@ pub struct Join {
     /// deletes the record.
     #[prost(bool, tag = "10")]
     pub removes: bool,
-    /// With `removes`: an incomplete fan-in or a waiter stays. See [`Join::is_continued`].
+    /// With `removes`: an open name stays. See [`Join::is_continued`].
     #[prost(bool, tag = "11")]
     pub keeps_open: bool,
 }

@@ -74,6 +74,12 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
             joins::apply(tx, namespace, command, index, &mut done)?;
             bounds.check(tx)?;
         }
+        // The steps may have ended a name that its deletion has spared.
+        for put in command.put.iter().filter(|put| put.delete && Join::is_continued(&command.joins, &put.key))
+        {
+            joins::write_key(tx, namespace, &command.namespace, put, true)?;
+            bounds.check(tx)?;
+        }
         Ok(Transacted { transit: tx.sent.span, ..done })
     });
     if is_routed {

@@ -143,18 +143,22 @@ pub fn has_partitioned_queues(store: &impl Read, namespace: &str) -> Result<bool
     Ok(quotas::holds(store, lookup::namespace(store, namespace)?)?.partitioned_queues > 0)
 }
 
-/// Whether an outbox has the removal of a name, in a parcel from number `first` on.
-pub fn has_removal(store: &impl Read, outbox: &[u8], key: &str, first: u64) -> Result<bool, ReadError> {
+/// The last of these parcels in an outbox that removes a name or, `with_steps`, is any join of it.
+pub fn last_of_name(
+    store: &impl Read,
+    outbox: &[u8],
+    key: &str,
+    mut numbers: Range<u64>,
+    with_steps: bool,
+) -> Result<Option<u64>, ReadError> {
     let outbox = Key::read(outbox)?;
-    let Transit { last_removal, .. } = row::get(store, &outbox)?.unwrap_or_default();
-    let lane = joins::removal_lane(key);
-    Ok(!recent(store, &outbox, first..last_removal + 1, |it| it.lane == lane)?.is_empty())
-}
-
-/// The same for a step of that name.
-pub fn has_step(store: &impl Read, outbox: &[u8], key: &str, first: u64) -> Result<bool, ReadError> {
+    if !with_steps {
+        let Transit { last_removal, .. } = row::get(store, &outbox)?.unwrap_or_default();
+        numbers.end = numbers.end.min(last_removal + 1);
+    }
     let name = joins::removal_lane(key);
-    Ok(!recent(store, &Key::read(outbox)?, first..u64::MAX, |it| it.name == name)?.is_empty())
+    let found = recent(store, &outbox, numbers, |it| name == if with_steps { it.name } else { it.lane })?;
+    Ok(found.first().map(|span| span.last))
 }
 
 /// The matching parcels among the last ones with these numbers.

@@ -35,7 +35,10 @@ pub(crate) fn check_room<S: Store>(
     if lengths.is_empty() || !is_limited(tx, queue)? || is_excepted(tx, queue, lengths)? {
         return Ok(());
     }
-    let sizes = if tx.joining == Joining::Replacing { Vec::new() } else { sizes(tx, queue)? };
+    let mut sizes = sizes(tx, queue)?;
+    if tx.joining == Joining::Replacing {
+        sizes.iter_mut().for_each(|size| size.messages = 0);
+    }
     let settings = own_limits(tx.queue(queue)?);
     match judge(&settings, &sizes, lengths, || lookup::subs(&tx.rows, queue))? {
         Some(refusal) => Err(refusal.into()),

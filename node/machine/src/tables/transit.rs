@@ -87,7 +87,7 @@ pub(crate) struct StoredParcel {
     /// Of a join: the [`lane`](crate::joins::lane) of its message. Since version 7.
     #[prost(fixed64, tag = "7")]
     pub lane: u64,
-    /// Of a step: the [`removal_lane`](crate::joins::removal_lane) of its name. Since version 7.
+    /// Of a join: the [`removal_lane`](crate::joins::removal_lane) of its name. Since version 7.
     #[prost(fixed64, tag = "8")]
     pub name: u64,
 }

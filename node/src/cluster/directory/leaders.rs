@@ -101,6 +101,20 @@ impl Directory {
         found
     }
 
+    /// Whether most nodes of a shard are up with their replicas.
+    pub async fn has_majority(&self, id: ShardId) -> bool {
+        let catalogue = self.catalogue();
+        let mut asked: FuturesUnordered<_> =
+            hosts(&catalogue.layout, id).map(|node| self.ask_host(id, node)).collect();
+        let mut needed = asked.len() / 2 + 1;
+        while needed > 0
+            && let Some(answer) = asked.next().await
+        {
+            needed -= usize::from(answer.is_some());
+        }
+        needed == 0
+    }
+
     async fn ask_host(&self, id: ShardId, node: &NodeEntry) -> Option<Host> {
         let leads = self.0.links.leads(&node.peer_addr, self.request(id, Vec::new())).await.ok()?;
         let NodeEntry { id, name, peer_addr, client_addr, .. } = node.clone();

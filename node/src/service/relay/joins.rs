@@ -18,8 +18,9 @@ use quorate_machine::reply::Refusal;
 use quorate_machine::versions::JOINS;
 use quorate_raft::directory::RelayResponse;
 use quorate_terms::partitions::{bind, split, stored};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
+use super::silence::Silence;
 use super::{Purpose, probe, removals};
 use crate::service::error::{CommandError, Unavailable};
 use crate::service::produce::pack;
@@ -30,8 +31,6 @@ use crate::shards::{FIRST, Shard, ShardId};
 
 /// For all joins of a transaction.
 pub(super) const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
-/// A shard that did not answer is not asked for this long, so that its outage does not slow every step.
-const SKIPPED_FOR: Duration = Duration::from_secs(2);
 
 impl Service {
     /// Checks the messages of a transaction's joins, and sets their homes.
@@ -79,14 +78,14 @@ impl Service {
 
     async fn find_home(&self, served: &Served, namespace: &str, join: &mut Join) -> Result<(), CommandError> {
         let own = split(namespace).1.unwrap_or(0);
-        self.check_no_removal(served, namespace, &join.key).await?;
+        self.check_no_removal(served, namespace, join).await?;
         // The state machine checks a step that stays in this partition.
         let local = read::join_home(&served.shard.state().read(), namespace, &join.key).unwrap_or_default();
         if local == Some(own) || own == 0 && local.is_some() {
             join.home = local.unwrap_or(own);
             return Ok(());
         }
-        let first = if own > 0 { self.ask_about(served, namespace, 0, join).await } else { None };
+        let first = if own > 0 { self.ask_about(served, namespace, 0, join).await.ok() } else { None };
         let has_first_answered = first.is_some();
         let mut answer = first.unwrap_or_default();
         // A waiter ran in the partition of its message, which was also that of an older signal.
@@ -94,7 +93,7 @@ impl Service {
             let shards = self.other_shards(namespace);
             let each = shards.values().map(|at| self.ask_about(served, namespace, *at, join));
             let others = join_all(each).await;
-            let silent = shards.keys().zip(&others).find_map(|(id, other)| other.is_none().then_some(*id));
+            let silent = shards.keys().zip(&others).find_map(|(id, other)| other.is_err().then_some(*id));
             answer = others.into_iter().flatten().find(|other| other.home.is_some()).unwrap_or(answer);
             if let Some(shard) = silent.filter(|_| answer.home.is_none() && join.kind() == JoinKind::Signal)
                 && (answer.next == probe::MAY_BE_ELSEWHERE
@@ -135,18 +134,18 @@ impl Service {
         shards
     }
 
-    /// Asks the shard of a partition. `None` if it does not answer.
+    /// Asks the shard of a partition.
     pub(super) async fn ask_about(
         &self,
         served: &Served,
         namespace: &str,
         partition: u32,
         join: &Join,
-    ) -> Option<RelayResponse> {
+    ) -> Result<RelayResponse, Silence> {
         let namespace = bind(namespace, partition);
         let shard = self.0.directory.catalogue().shard_of(&namespace);
-        if served.relays.silent.lock().get(&shard).is_some_and(|at| at.elapsed() < SKIPPED_FOR) {
-            return None;
+        if served.relays.silent.is_skipped(shard) {
+            return Err(Silence::Down);
         }
         let Message { id, key, priority, partition: assigned, .. } = probe::decode(&join.message);
         let outline = Message { id, key, priority, partition: assigned, ..Message::default() };
@@ -155,10 +154,12 @@ impl Service {
         let parcels = vec![Parcel { lengths: vec![messages.len() as u32], messages, ..Parcel::default() }];
         let command = Relay { namespace, cargo: Cargo::Joins.into(), parcels, ..Relay::default() };
         let answer = timeout(probe::TIMEOUT, self.deliver(command, Purpose::Probe)).await;
-        answer.ok().and_then(Result::ok).or_else(|| {
-            served.relays.silent.lock().insert(shard, Instant::now());
-            None
-        })
+        let Ok(Ok(answer)) = answer else {
+            let has_majority = timeout(probe::TIMEOUT, self.0.directory.has_majority(shard)).await;
+            return Err(served.relays.silent.failed(shard, has_majority == Ok(true)));
+        };
+        served.relays.silent.answered(shard);
+        Ok(answer)
     }
 }
 

@@ -12,6 +12,7 @@ mod onward;
 mod probe;
 mod removals;
 mod send;
+mod silence;
 mod take;
 
 use std::collections::BTreeMap;
@@ -52,8 +53,8 @@ pub(super) struct Relays {
     /// By outbox: partition 0 has taken the parcels below this number, and passes them on.
     taken: Mutex<BTreeMap<Bytes, u64>>,
     probed: probe::Cache,
-    /// When a shard last failed to answer a question about a join.
-    silent: Mutex<BTreeMap<ShardId, Instant>>,
+    /// The shards that failed to answer a question about a join.
+    silent: silence::SilentShards,
     /// Incoming relays pass it on their way into the log. A backup closes it.
     pub(super) gate: RwLock<()>,
 }

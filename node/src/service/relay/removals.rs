@@ -1,29 +1,34 @@
 //! Keeps the steps of a fan-in or an event in order with the removals of its name: deletions and cancels.
 //!
-//! Steps commute with each other, but not with those. So either kind is postponed while any shard still
-//! relays one of the other kind. A shard that does not answer is skipped.
+//! A request waits while another partition relays something of its name that it must not overtake. A shard
+//! that is down is skipped, but one that is changing its leader is not.
+
+use std::time::Duration;
 
 use futures::future::join_all;
 use futures::{StreamExt as _, TryStreamExt as _};
 use quorate_machine::command::{Cargo, Join, JoinKind};
-use quorate_machine::read::{self, ReadError};
+use quorate_machine::read::{self, Outbound, ReadError};
 use quorate_machine::reply::Refusal;
-use quorate_machine::store::Read;
 use quorate_machine::versions::JOINS;
 use quorate_raft::directory::RelayResponse;
 use quorate_terms::joins::{EVENT_PREFIX, FAN_IN_PREFIX};
-use quorate_terms::partitions::split;
-use tokio::time::timeout;
+use quorate_terms::partitions::{bind, split};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::joins::SEARCH_TIMEOUT;
 use super::probe;
+use super::silence::Silence;
 use crate::service::error::CommandError;
 use crate::service::served::Served;
 use crate::service::transactions::Transaction;
 use crate::service::{Context, Service};
 
-/// The kind of a question for steps in transit. Any other asks for removals.
-const FOR_STEPS: JoinKind = JoinKind::Wait;
+/// The kind of a question for steps and removals. Any other asks only for removals.
+const WITH_STEPS: JoinKind = JoinKind::Wait;
+/// Well below [`probe::TIMEOUT`].
+const ARRIVAL_WAIT: Duration = Duration::from_millis(200);
+const ARRIVAL_POLL: Duration = Duration::from_millis(5);
 
 impl Transaction {
     /// The ids that it cancels and the keys that it deletes, as far as they may belong to joins.
@@ -50,24 +55,33 @@ impl Service {
         }
     }
 
-    /// Ignores the steps of the context's own partition, whose outbox keeps the order.
+    /// Before a name is removed, or its waiter rescheduled.
     pub(in crate::service) async fn check_no_step(
         &self,
         context: &Context,
         key: &str,
     ) -> Result<(), CommandError> {
         let home = split(context.namespace()).1.unwrap_or(0);
-        let question = Join { kind: FOR_STEPS.into(), home, ..question(key) };
+        let question = Join { kind: WITH_STEPS.into(), home, ..question(key) };
         self.check_outboxes(context.served()?, context.namespace(), &question).await
     }
 
+    /// Before a step. While partition 0 is down, it waits only for the removals of other partitions.
     pub(super) async fn check_no_removal(
         &self,
         served: &Served,
         namespace: &str,
-        key: &str,
+        step: &Join,
     ) -> Result<(), CommandError> {
-        self.check_outboxes(served, namespace, &question(key)).await
+        let mut question = question(&step.key);
+        let first = self.0.directory.catalogue().shard_of(&bind(namespace, 0));
+        if served.relays.silent.is_down(first) {
+            question.home = split(namespace).1.unwrap_or(0);
+        } else if step.kind() == JoinKind::Signal {
+            // The first signal counts.
+            question.set_kind(WITH_STEPS);
+        }
+        self.check_outboxes(served, namespace, &question).await
     }
 
     async fn check_outboxes(
@@ -83,13 +97,14 @@ impl Service {
         }
         let partitions = self.other_shards(namespace).into_values().chain([0]);
         let answers = join_all(partitions.map(|at| self.ask_about(served, namespace, at, question))).await;
-        match answers.iter().flatten().any(|answer| answer.next == probe::IN_TRANSIT) {
-            true => Err(Refusal::Postponed.into()),
-            false => Ok(()),
-        }
+        let has_to_wait = answers.iter().any(|answer| {
+            matches!(answer, Ok(RelayResponse { next: probe::IN_TRANSIT, .. }) | Err(Silence::Passing))
+        });
+        if has_to_wait { Err(Refusal::Postponed.into()) } else { Ok(()) }
     }
 }
 
+/// Its `home` is a partition whose outbox does not count, because that keeps the order itself.
 fn question(key: &str) -> Join {
     Join { key: key.into(), removes: true, ..Join::default() }
 }
@@ -99,37 +114,43 @@ pub(super) fn is_question(join: &Join) -> bool {
     join.removes && join.queue.is_empty() && join.kind() != JoinKind::Signal
 }
 
-/// The asked shard's side.
+/// The asked shard's side. It waits only for what it has now, since a busy name always has newer steps.
 pub(super) async fn answer(
     served: &Served,
     namespace: &str,
     question: &Join,
 ) -> Result<RelayResponse, CommandError> {
-    let (found, _) = served.shard.read(|state| is_in_transit(served, state, namespace, question)).await?;
-    Ok(RelayResponse { next: if found? { probe::IN_TRANSIT } else { 0 }, ..RelayResponse::default() })
-}
-
-fn is_in_transit(
-    served: &Served,
-    state: &impl Read,
-    namespace: &str,
-    question: &Join,
-) -> Result<bool, ReadError> {
-    for outbox in read::outboxes(state, None)? {
-        if outbox.cargo != Cargo::Joins || outbox.namespace != split(namespace).0 {
-            continue;
-        }
-        // A step that was taken stays in its outbox for as long as its message waits for a full queue.
-        let first = served.taken(&outbox);
-        let is_found = match question.kind() {
-            FOR_STEPS => {
-                outbox.source != question.home && read::has_step(state, &outbox.key, &question.key, first)?
+    let mut outboxes = served.shard.read(|state| read::outboxes(state, None)).await?.0?;
+    outboxes.retain(|it| {
+        it.cargo == Cargo::Joins && it.namespace == split(namespace).0 && it.source != question.home
+    });
+    let deadline = Instant::now() + ARRIVAL_WAIT;
+    for outbox in &outboxes {
+        let mut end = u64::MAX;
+        while let Some(last) = last_untaken(served, outbox, question, end)? {
+            if Instant::now() >= deadline {
+                return Ok(RelayResponse { next: probe::IN_TRANSIT, ..RelayResponse::default() });
             }
-            _ => read::has_removal(state, &outbox.key, &question.key, first)?,
-        };
-        if is_found {
-            return Ok(true);
+            end = last + 1;
+            sleep(ARRIVAL_POLL).await;
         }
     }
-    Ok(false)
+    Ok(RelayResponse::default())
+}
+
+/// A step that was taken stays in its outbox for as long as its message waits for a full queue.
+fn last_untaken(
+    served: &Served,
+    outbox: &Outbound,
+    question: &Join,
+    end: u64,
+) -> Result<Option<u64>, ReadError> {
+    let numbers = served.taken(outbox)..end;
+    read::last_of_name(
+        &served.shard.state().read(),
+        &outbox.key,
+        &question.key,
+        numbers,
+        question.kind() == WITH_STEPS,
+    )
 }

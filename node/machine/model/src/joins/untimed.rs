@@ -36,7 +36,7 @@ impl Naive {
         self.write_record(&home, id, &Record { kind, body }, waits_ms, false).map(|_| true)
     }
 
-    /// Before a queue gets limits, the waiters of its other partitions lose their timers. Returns whether all have.
+    /// Before a queue gets limits, other partitions' waiters lose their timers. Returns whether all have.
     pub(crate) fn withdraw_timers(&mut self, namespace: &str, queue: &str, op: &Op) -> Result<bool, Refusal> {
         let limits = match op {
             Op::UpdateQueue(one) => {

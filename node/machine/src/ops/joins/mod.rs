@@ -139,7 +139,7 @@ fn send<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, to: Transit, join: &Join) 
     // A timeout's message has no place in the order of the steps.
     let key = if join.kind() == JoinKind::Timeout { Bytes::new() } else { decode(join.message.clone()).key };
     let lane = if join.removes { joins::removal_lane(&join.key) } else { joins::lane(&join.queue, &key) };
-    let name = if join.removes { 0 } else { joins::removal_lane(&join.key) };
+    let name = joins::removal_lane(&join.key);
     transit::push(tx, namespace, to, StoredParcel { parcel, lane, name, ..StoredParcel::default() }).map(drop)
 }
 

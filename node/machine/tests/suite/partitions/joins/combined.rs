@@ -208,6 +208,7 @@ fn deletion_beside_a_step_spares_an_open_name_and_frees_an_ended_one() {
         cluster.ok(at, Transact { joins: vec![signal("e")], ..deletion(at, "event/e") });
         cluster.drain();
         assert_eq!(cluster.ready("jobs"), ["0 d -"]);
+        assert_eq!(cluster.step(0, child(0, 2, "jobs")), Kept, "the last child has freed the name");
         assert_eq!(cluster.step(0, wait("e", "parts", 1)), Delivered);
     }
 }

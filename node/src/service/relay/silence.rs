@@ -1,0 +1,78 @@
+//! Tells a shard that is down from one that is only changing its leader, when it does not answer.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::shards::ShardId;
+
+/// A shard that is down is not asked for this long, so that its outage does not slow every step.
+const SKIPPED_FOR: Duration = Duration::from_secs(2);
+/// After this long, a shard counts as down although most of its nodes are up.
+const PASSING_MAX: Duration = Duration::from_secs(10);
+
+/// Why a shard has not answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Silence {
+    /// It should answer again soon.
+    Passing,
+    Down,
+}
+
+/// Questions in a row that a shard has not answered.
+struct Failures {
+    first: Instant,
+    last: Instant,
+    silence: Silence,
+}
+
+#[derive(Default)]
+pub(super) struct SilentShards(Mutex<BTreeMap<ShardId, Failures>>);
+
+impl SilentShards {
+    /// Whether it was down when it was last asked.
+    pub(super) fn is_down(&self, shard: ShardId) -> bool {
+        self.0.lock().get(&shard).is_some_and(|it| it.silence == Silence::Down)
+    }
+
+    pub(super) fn is_skipped(&self, shard: ShardId) -> bool {
+        self.0
+            .lock()
+            .get(&shard)
+            .is_some_and(|it| it.silence == Silence::Down && it.last.elapsed() < SKIPPED_FOR)
+    }
+
+    pub(super) fn answered(&self, shard: ShardId) {
+        self.0.lock().remove(&shard);
+    }
+
+    pub(super) fn failed(&self, shard: ShardId, has_majority: bool) -> Silence {
+        let last = Instant::now();
+        let mut all = self.0.lock();
+        let first = all.get(&shard).filter(|it| last - it.last < PASSING_MAX).map_or(last, |it| it.first);
+        let silence =
+            if has_majority && last - first < PASSING_MAX { Silence::Passing } else { Silence::Down };
+        all.insert(shard, Failures { first, last, silence });
+        silence
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn shard_is_skipped_at_once_without_a_majority_and_otherwise_only_after_a_while() {
+        let shards = SilentShards::default();
+        assert_eq!(shards.failed(1, false), Silence::Down);
+        for expected in [Silence::Passing, Silence::Passing, Silence::Down] {
+            assert_eq!(shards.failed(2, true), expected);
+            assert_eq!(shards.is_skipped(2), expected == Silence::Down);
+            tokio::time::advance(PASSING_MAX / 2).await;
+        }
+        shards.answered(2);
+        assert_eq!(shards.failed(2, true), Silence::Passing);
+    }
+}
