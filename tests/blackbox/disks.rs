@@ -251,8 +251,12 @@ fn deleting_queues_frees_space_in_a_full_state_database() {
             let deleted =
                 futures::future::join_all(some.iter().map(async |name| client.queues().delete(name).await))
                     .await;
-            deleted.into_iter().for_each(|deleted| deleted.expect("deleting goes on"));
+            for result in deleted {
+                // A slow attempt is repeated, and then finds the queue gone.
+                assert!(matches!(result, Ok(()) | Err(quorate_client::Error::Unknown { .. })), "{result:?}");
+            }
         }
+        assert!(client.queues().list().await.expect("a list").is_empty());
     });
     until("room again", s(60), || (cluster.quorate(&["queue", "create", "again"]).code == 0).then_some(()));
     assert_eq!(cluster.node(0).stop(), 0);
