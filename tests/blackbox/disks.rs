@@ -251,9 +251,10 @@ fn deleting_queues_frees_space_in_a_full_state_database() {
             let deleted =
                 futures::future::join_all(some.iter().map(async |name| client.queues().delete(name).await))
                     .await;
-            for result in deleted {
+            for error in deleted.into_iter().filter_map(Result::err) {
                 // A slow attempt is repeated, and then finds the queue gone.
-                assert!(matches!(result, Ok(()) | Err(quorate_client::Error::Unknown { .. })), "{result:?}");
+                let quorate_client::Error::Unknown { cause } = error else { panic!("{error}") };
+                assert_eq!(cause.reason(), Some(&quorate_client::Reason::UnknownQueue), "{cause}");
             }
         }
         assert!(client.queues().list().await.expect("a list").is_empty());
