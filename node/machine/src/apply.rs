@@ -35,8 +35,17 @@ pub struct Applied {
     pub version: Option<u32>,
     /// What it carried out of what was due, in this order.
     pub steps: Vec<Step>,
+    /// The steps that were rolled back, each with the index of its command. A refusal can depend on them.
+    pub undone: Vec<(usize, Step)>,
     /// How many rows it read and wrote, long ones counted as several.
     pub rows: u64,
+}
+
+impl Applied {
+    /// The steps that the command with this index rolled back.
+    pub fn undone_by(&self, command: usize) -> Vec<Step> {
+        self.undone.iter().filter(|(index, _)| *index == command).map(|(_, step)| *step).collect()
+    }
 }
 
 /// [`apply_as`] a program of [`Versions::OWN`].
@@ -74,6 +83,7 @@ fn within<S: Store>(
     ready_limit::trim_marked(&mut tx)?;
     let mut replies = Vec::with_capacity(batch.commands.len());
     let mut version = None;
+    let mut undone = Vec::new();
     // Each command has a verb, or the batch could not have been read.
     for Command { op, caller, by } in batch.commands {
         let Some(op) = op else { continue };
@@ -89,6 +99,7 @@ fn within<S: Store>(
         if let Ok(Reply::VersionActive(active)) = &outcome {
             version = Some(*active);
         }
+        undone.extend(tx.undone.drain(..).map(|step| (replies.len(), step)));
         replies.push(outcome);
     }
     (tx.caller, tx.placing) = (0, Placing::default());
@@ -99,7 +110,7 @@ fn within<S: Store>(
     ready_limit::mark(&mut tx)?;
     trace::write(&mut tx)?;
     let Finished { rows, queues, effects, steps, next_deadline_ms } = tx.finish()?;
-    Ok(Applied { replies, effects, next_deadline_ms, version, steps, rows, queues })
+    Ok(Applied { replies, effects, next_deadline_ms, version, steps, undone, rows, queues })
 }
 
 /// The audit record of a command, still without time and outcome. An invalid command has none, since its
@@ -126,7 +137,16 @@ fn is_permitted<S: Store>(tx: &mut Tx<'_, S>, caller: Option<Caller>) -> Result<
 fn skipped(store: &impl Read) -> Result<Applied, StoreError> {
     let next_deadline_ms = time::next_deadline_ms(store)?;
     let (replies, effects, steps) = (Vec::new(), Vec::new(), Vec::new());
-    Ok(Applied { replies, effects, next_deadline_ms, version: None, steps, rows: 0, queues: Vec::new() })
+    Ok(Applied {
+        replies,
+        effects,
+        next_deadline_ms,
+        version: None,
+        steps,
+        undone: Vec::new(),
+        rows: 0,
+        queues: Vec::new(),
+    })
 }
 
 fn validate(op: &Op, version: u32) -> Result<(), Refusal> {

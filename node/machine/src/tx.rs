@@ -33,6 +33,8 @@ pub(crate) struct Tx<'a, S: Store> {
     pub(crate) attached_once: BTreeSet<u64>,
     /// What was carried out of what was left to do.
     pub(crate) steps: Vec<Step>,
+    /// The steps that the current command has rolled back.
+    pub(crate) undone: Vec<Step>,
     /// What became of messages of queues that keep a trace.
     pub(crate) traced: Vec<(QueueId, Event)>,
     /// What is to be forwarded after the commands.
@@ -97,6 +99,7 @@ impl<'a, S: Store> Tx<'a, S> {
             effects: Vec::new(),
             attached_once: BTreeSet::new(),
             steps: Vec::new(),
+            undone: Vec::new(),
             traced: Vec::new(),
             unsent: Vec::new(),
             due_outboxes: Vec::new(),
@@ -161,7 +164,7 @@ impl<'a, S: Store> Tx<'a, S> {
             self.producers.take_back();
             self.lanes.take_back();
             self.effects.truncate(effects);
-            self.steps.truncate(steps);
+            self.undone.extend(self.steps.drain(steps..));
             self.traced.truncate(traced);
             self.unsent.truncate(unsent);
             self.sent.span = span;

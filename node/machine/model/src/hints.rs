@@ -22,8 +22,8 @@ pub(crate) enum Hint {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Hints {
     steps: Vec<Step>,
-    /// By command. Empty if none has one.
-    commands: Vec<Option<Hint>>,
+    /// By command, with its rolled-back steps. Empty if none has either.
+    commands: Vec<(Option<Hint>, Vec<Step>)>,
 }
 
 impl Hints {
@@ -38,8 +38,9 @@ impl Hints {
             Ok(Reply::Relayed { next, blocked: None, .. }) => Some(Hint::RelayedUpTo(*next)),
             _ => None,
         };
-        let mut commands = Vec::from_iter(applied.replies.iter().map(hint));
-        if commands.iter().all(Option::is_none) {
+        let undone = (0..).map(|index| applied.undone_by(index));
+        let mut commands = Vec::from_iter(applied.replies.iter().map(hint).zip(undone));
+        if applied.undone.is_empty() && commands.iter().all(|(hint, _)| hint.is_none()) {
             commands = Vec::new();
         }
         Self { steps: applied.steps.clone(), commands }
@@ -49,7 +50,7 @@ impl Hints {
 impl Naive {
     /// [`Naive::follow`], for an entry that may have relays or reach a quota on bytes.
     pub fn follow_with(&mut self, entry: &Batch, hints: &Hints) -> Vec<Outcome> {
-        self.hints = hints.commands.iter().copied().collect();
+        self.hints = hints.commands.iter().cloned().collect();
         self.follow(entry, &hints.steps)
     }
 

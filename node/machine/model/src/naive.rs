@@ -404,8 +404,10 @@ pub struct Naive {
     /// What the machine says that it got done of what was due, and the model has not done yet; none: the
     /// model does all of it.
     pub told: Option<Vec<Step>>,
+    /// The steps that the machine rolled back for the current command.
+    pub undone: Vec<Step>,
     /// Those of the entry's remaining commands.
-    pub(crate) hints: VecDeque<Option<crate::hints::Hint>>,
+    pub(crate) hints: VecDeque<(Option<crate::hints::Hint>, Vec<Step>)>,
     /// That of the current command.
     pub(crate) hint: Option<crate::hints::Hint>,
     /// Messages between partitions.

@@ -39,7 +39,13 @@ impl Naive {
         }
         fields::transaction(command)?;
         self.check_local_keys(command)?;
-        let done = self.atomically(|own| own.carry_out_all(command));
+        let undone = std::mem::take(&mut self.undone);
+        let done = self.atomically(|own| {
+            if let Some(told) = &mut own.told {
+                told.splice(..0, undone);
+            }
+            own.carry_out_all(command)
+        });
         self.deferred.clear();
         let done = Transacted { transit: self.transit.span, ..done? };
         if has_session && let Some(row) = self.producers.get_mut(&command.producer) {

@@ -19,7 +19,7 @@ impl Naive {
     /// Carries out a command if whoever asked for it is still who it was.
     pub fn carry_out_for(&mut self, command: &Command) -> Option<Outcome> {
         let op = command.op.as_ref()?;
-        self.hint = self.hints.pop_front().flatten();
+        (self.hint, self.undone) = self.hints.pop_front().unwrap_or_default();
         let is_same = command.caller.is_none_or(|caller| match caller.user {
             0 => caller.revision == u64::from(self.had_users),
             id => self.users.values().any(|user| user.id == id && user.revision == caller.revision),

@@ -6,6 +6,7 @@
 
 mod cases;
 mod explained;
+mod fixed;
 mod forward;
 mod joins;
 mod namespaces;
@@ -217,18 +218,19 @@ impl Machine {
         matches!(op, Op::Tick(_) | Op::Publish(_) | Op::Transact(_)) || self.is_cut
     }
 
-    /// What the last command of an entry that has come so far gets done of what is due, and the state after
-    /// it. To know that, a copy applies it.
-    fn steps(&self, clock_ms: u64, verbs: &[Op]) -> Result<(Vec<Step>, MemoryStore), String> {
-        let applied = |verbs: &[Op]| -> Result<(Vec<Step>, MemoryStore), String> {
+    /// Applies an entry to a copy. Returns the steps of its last command, those that the command rolled back,
+    /// and the state after it.
+    fn steps(&self, clock_ms: u64, verbs: &[Op]) -> Result<(Vec<Step>, Vec<Step>, MemoryStore), String> {
+        let apply = |verbs: &[Op]| {
             let mut store = self.store.clone();
             let applied = apply_within(&mut store, &encoded(self.version(), clock_ms, verbs), self.rows_max);
-            let steps = applied.map_err(|error| format!("the machine failed: {error}"))?.steps;
-            Ok((steps.into_iter().take_while(|step| !is_of_end(step)).collect(), store))
+            applied.map(|applied| (applied, store)).map_err(|error| format!("the machine failed: {error}"))
         };
-        let before = applied(&verbs[..verbs.len() - 1])?.0.len();
-        let (mut steps, store) = applied(verbs)?;
-        Ok((steps.split_off(before), store))
+        let last = verbs.len() - 1;
+        let before = apply(&verbs[..last])?.0.steps.iter().take_while(|step| !is_of_end(step)).count();
+        let (applied, store) = apply(verbs)?;
+        let steps = applied.steps.iter().take_while(|step| !is_of_end(step)).skip(before);
+        Ok((steps.copied().collect(), applied.undone_by(last), store))
     }
 
     /// What an entry does before its commands.
@@ -328,7 +330,8 @@ fn run(entries: Vec<Entry>, mut machine: Option<Machine>, tally: &mut Tally) -> 
             tally::add(tally, op.name(), 1);
             let mut after = None;
             if let Some(machine) = machine.as_ref().filter(|machine| machine.is_asked(&op)) {
-                let (steps, store) = machine.steps(clock_ms, &verbs).map_err(failed)?;
+                let (steps, undone, store) = machine.steps(clock_ms, &verbs).map_err(failed)?;
+                naive.undone = undone;
                 told.extend(steps.iter().copied());
                 naive.told = Some(steps);
                 after = Some(store).filter(|_| machine.is_cut);
@@ -472,26 +475,4 @@ fn generated_command_sequences_cover_every_listed_edge_case() {
         missing.is_empty(),
         "the model draws none of these, so it holds nothing against them: {missing:?}"
     );
-}
-
-#[test]
-fn dead_letter_pending_during_an_upgrade_gets_the_headers_of_the_new_format_version() {
-    use quorate_machine::command::{CreateQueue, Forward, OnFull, Publish, QueueSettings};
-    use quorate_machine::message::{Header, Message};
-
-    let queue =
-        QueueSettings { max_length: 1, on_full: OnFull::DropOldest.into(), ..QueueSettings::default() };
-    let (plain, forward) = (CreateQueue::default, Forward { dropped: "dead".into(), ..Forward::default() });
-    let headers = vec![Header { name: "forwarded-through".into(), value: "elsewhere".into() }];
-    let (lengths, messages) =
-        Publish::pack(&vec![prost::Message::encode_to_vec(&Message { headers, ..Message::default() }); 8]);
-    let ops: [Op; 5] = [
-        CreateQueue { name: "dead".into(), ..plain() }.into(),
-        CreateQueue { name: "work".into(), queue, forward, ..plain() }.into(),
-        Publish { queue: "work".into(), lengths, messages, ..Publish::default() }.into(),
-        Tick {}.into(),
-        Tick {}.into(),
-    ];
-    let entries = ops.map(|op| Entry { advance_ms: 0, rebuild: false, ops: vec![Input::Fixed(op.into())] });
-    run(entries.into(), Some(Machine::with(1, (1, 3))), &mut Tally::new()).expect("they agree");
 }
