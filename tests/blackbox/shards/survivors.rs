@@ -90,9 +90,6 @@ fn former_majority_of_a_data_shard_does_not_serve_while_the_recovered_node_is_do
         [4, 5].into_iter().for_each(|index| cluster.kill(index));
         recover(&cluster, " --shard 1");
         run(&cluster, "publish q late --namespace shop --timeout 60s").ok();
-        let is_recorded =
-            || cluster.nodes().iter().any(|node| node.log_tail().contains("recorded a recovery"));
-        until("the catalogue has the recovery", s(60), || is_recorded().then_some(()));
         cluster.kill(3);
         cluster.node(4).start();
         cluster.restart(5);
@@ -115,6 +112,19 @@ fn former_majority_of_a_data_shard_does_not_serve_while_the_recovered_node_is_do
         }
         assert_eq!(first_body(&cluster, "shop"), if recovers_again { "" } else { "late\n" });
     }
+}
+
+#[test]
+fn recovered_data_shard_serves_only_after_shard_0_has_recorded_that() {
+    let mut cluster = Cluster::start(3, &[]);
+    place(&cluster, "shop");
+    cluster.converge();
+    [1, 2].into_iter().for_each(|index| cluster.kill(index));
+    assert!(recover(&cluster, " --shard 1").contains("Recover shard 0 first"));
+    assert_ne!(run(&cluster, "publish q early --namespace shop --timeout 10s").code, 0);
+    recover(&cluster, "");
+    run(&cluster, "publish q late --namespace shop --timeout 60s").ok();
+    assert_eq!(first_body(&cluster, "shop"), "late\n");
 }
 
 #[test]
@@ -168,7 +178,9 @@ fn replaced_replica_that_is_the_last_one_is_recovered() {
     [2, 4, 5].into_iter().for_each(|index| wipe(&mut cluster, index));
     cluster.restart(3);
     until("its report", s(60), || (cluster.nodes()[3].get("/readyz").0 == 200).then_some(()));
-    run(&cluster, "shard refound 1 --on n1").fails(1, &["n4", "former replica"]);
+    for name in ["n1", "n4"] {
+        run(&cluster, &format!("shard refound 1 --on {name}")).fails(1, &["n4", "former replica"]);
+    }
     let plan = recover(&cluster, " --shard 1");
     assert!(plan.contains("n4 had been replaced"), "{plan}");
     assert!(super::hosts(&cluster, 1).contains(&3));

@@ -153,7 +153,7 @@ fn consequences(survivors: &[Survivor], chosen: &str, id: u32, layout: &Layout) 
     }
     if id != 0 && layout.shards.first().is_some_and(|first| first.tolerance < 0) {
         lines.push(
-            "Recover shard 0 first: without it, nothing keeps the lost replicas from serving again".into(),
+            "Recover shard 0 first: this shard serves only after that has recorded its recovery".into(),
         );
     }
     if id == 0 {

@@ -1,11 +1,18 @@
 //! What operators change in the layout: moves, balancing, leaving nodes and lost shards.
 
+use std::time::Duration;
+
 use quorate_machine::command::{Layout, NodeEntry, ShardEntry};
+use quorate_raft::directory::ReplicaReport;
+use tokio::time::timeout;
 
 use super::{CatalogueError, Directory};
 use crate::cluster::planner::{Blocked, View, replace};
 use crate::config::REPLICAS_PER_NODE_MAX;
 use crate::shards::ShardId;
+
+/// A recovery returns before its replica leads.
+const RECOVERY_WAIT: Duration = Duration::from_secs(3);
 
 impl Directory {
     /// Starts moving a replica. If `from` is the target of a move under way, that move is redirected.
@@ -95,6 +102,7 @@ impl Directory {
             Some(_) => Some(self.me()?.name.clone()),
             None => self.ask_hosts(id).await.map(|host| host.name),
         };
+        let is_unrecovered = alive.is_none() && self.has_unrecovered_replica(name, id).await;
         let change = |layout: &mut Layout| {
             check_target(layout, &View::reported(self, layout, None), name)?;
             let names: Vec<String> = layout.nodes.iter().map(|node| node.name.clone()).collect();
@@ -114,9 +122,8 @@ impl Directory {
             }
             let was_replaced =
                 |node: &&String| !entry.wants(node) && self.groups_of(node, id).contains(&entry.cluster_id);
-            if let Some(other) =
-                names.iter().find(was_replaced).filter(|_| self.groups_of(name, id).is_empty())
-            {
+            let is_usable = !is_unrecovered && !self.groups_of(name, id).is_empty();
+            if let Some(other) = names.iter().find(was_replaced).filter(|_| !is_usable) {
                 let problem = format!(
                     "still has a former replica of shard {id}; see `quorate cluster recover plan --shard {id}`"
                 );
@@ -126,6 +133,17 @@ impl Directory {
             Ok(())
         };
         self.edit(change).await
+    }
+
+    /// Whether a node has a replica of the lost group that does not lead, and so would wait for that group.
+    async fn has_unrecovered_replica(&self, name: &str, id: ShardId) -> bool {
+        let group = self.catalogue().layout.shard(id).map(|entry| entry.cluster_id.clone());
+        let waits =
+            |it: &ReplicaReport| it.shard == id && group.as_ref() == Some(&it.cluster_id) && it.leads_in == 0;
+        let mut heard = self.heard();
+        let recovered =
+            heard.wait_for(|all| all.get(name).is_none_or(|one| !one.report.replicas.iter().any(waits)));
+        timeout(RECOVERY_WAIT, recovered).await.is_err()
     }
 
     /// The Raft group of the replica that a node, which is up, reports for a shard.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_machine::catalogue::Catalogue;
 use quorate_machine::command::{BeginEpoch, Op, RaiseVersion};
 use quorate_machine::read;
+use quorate_machine::versions::JOINS;
 use quorate_raft::directory::ReplicaReport;
 use quorate_simpoint::{Bug, buggify, planted};
 use tokio::time::{Instant, sleep};
@@ -27,6 +28,7 @@ impl Directory {
     pub async fn keep_copy(self, shard: Shard) {
         let (mut known, mut leadership) = (self.subscribe(), shard.leadership.clone());
         let mut reported = ReplicaReport::default();
+        let mut has_warned = false;
         loop {
             known.mark_unchanged();
             leadership.mark_unchanged();
@@ -35,6 +37,12 @@ impl Directory {
             if leads && self.lacks_recovery(&shard.replica) {
                 // Without the current catalogue it serves nothing. It may still be applying its log.
                 is_busy = true;
+                if !std::mem::replace(&mut has_warned, true) {
+                    tracing::warn!(
+                        shard = shard.id(),
+                        "not serving while this replica lacks the last recovery"
+                    );
+                }
             } else if leads && is_listed(&catalogue, &shard) {
                 let synced = self.sync(&shard, &catalogue).await;
                 is_busy =
@@ -54,13 +62,14 @@ impl Directory {
         }
     }
 
-    /// Returns when this node leads the data shard, and its copy has reached `revision`.
+    /// Returns when this node leads the data shard, its copy has reached `revision`, and the catalogue has its
+    /// last recovery.
     pub async fn await_copy(&self, shard: &Shard, revision: u64) -> Result<(), Unavailable> {
         let deadline = Instant::now() + COPY_TIMEOUT;
         loop {
             shard.await_leader().await?;
             let copy = read::catalogue_progress(&shard.state().read()).map_or(0, |copy| copy.complete);
-            if copy >= revision || planted(Bug::ServesBeforeSync) {
+            if copy >= revision && !self.has_unrecorded_recovery(shard) || planted(Bug::ServesBeforeSync) {
                 return Ok(());
             }
             if Instant::now() >= deadline {
@@ -68,6 +77,12 @@ impl Directory {
             }
             sleep(COPY_POLL).await;
         }
+    }
+
+    /// Until the catalogue has a recovery, the former majority could serve again if this node crashed.
+    fn has_unrecorded_recovery(&self, shard: &Shard) -> bool {
+        let own = read::numbers_from(&shard.state().read()).unwrap_or(0);
+        own > 0 && own > self.last_recovery(shard.id()) && self.catalogue().layout.version >= JOINS
     }
 
     async fn sync(&self, shard: &Shard, catalogue: &Catalogue) -> Result<(), CatalogueError> {
