@@ -96,3 +96,13 @@ def test_a_deleted_name_waits_again_beside_its_unfinished_message(layout: Layout
         client.commit({"op": "delete", "key": f"event/{name}"})
     client.consumer(decisions)
     assert [client.settle(client.next())["event"] for _ in range(2)] == ["declined", "good"]
+
+
+@everywhere(quota=Needs("commit"))
+def test_a_deletion_beside_a_child_frees_only_a_complete_name(layout: Layout, client: Driver) -> None:
+    ready, key = layout.spread(), layout.keys[1]
+    delete = {"op": "delete", "key": f"fan-in/{ready.name}"}
+    for _ in range(2):
+        commits = [client.commit(fan_in(ready.name, index, 2, ready, key, key), delete) for index in range(2)]
+        assert [it["outcomes"] for it in commits] == [["kept"], ["delivered"]]
+    ready.has(published=2)

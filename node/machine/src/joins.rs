@@ -238,14 +238,14 @@ pub(crate) fn is_waiter(message: &Message) -> bool {
         && message.headers.iter().any(|header| header.name == EVENT_HEADER || header.name == TIMEOUT_HEADER)
 }
 
-/// Stands for a message's queue and key; 0 without a key.
-pub(crate) fn lane(queue: &str, key: &[u8]) -> u64 {
-    if key.is_empty() { 0 } else { lane_of(&[queue.as_bytes(), b"\0", key].concat()) }
+/// Tags a relayed step by the queue and key of its message, if that has a key.
+pub(crate) fn message_tag(queue: &str, key: &[u8]) -> Option<u64> {
+    (!key.is_empty()).then(|| lane_of(&[queue.as_bytes(), b"\0", key].concat()) | 2)
 }
 
-/// Stands for the deletion of a name, or the cancel of its waiter.
-pub(crate) fn removal_lane(key: &str) -> u64 {
-    lane("", key.as_bytes())
+/// Tags a relayed step or removal by its name. The two low bits keep a parcel's tags apart.
+pub(crate) fn name_tag(key: &str, is_removal: bool) -> u64 {
+    lane_of(key.as_bytes()) << 2 | u64::from(is_removal)
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {

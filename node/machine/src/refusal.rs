@@ -120,6 +120,16 @@ pub enum Refusal {
          permission; restore the permission, or remove the binding or route"
     )]
     Stopped(String),
+    /// A request could overtake a step of a fan-in or an event that an outage holds up.
+    #[error(
+        "earlier steps of {name:?} may be waiting for shard {shard}, which is down; retry when it is back"
+    )]
+    StepsHeldUp {
+        /// The key of the fan-in or event.
+        name: String,
+        /// The shard that is down.
+        shard: u32,
+    },
     /// No such subscription.
     #[error("subscription {0:?} does not exist")]
     UnknownSubscription(String),

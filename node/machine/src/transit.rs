@@ -128,6 +128,9 @@ pub(crate) fn push<S: Store>(
     if let Some(via) = stored.via {
         tx.rows.insert(&key::onward(namespace, via, first), Bytes::new())?;
     }
+    for tag in &stored.tags {
+        tx.rows.insert(&key::tagged(&place, *tag, first), Bytes::new())?;
+    }
     tx.rows.insert(&key::parcel(first), stored.encode_to_vec().into())?;
     tx.rows.insert(&key::transit_order(&place, first), Bytes::new())?;
     tx.sent.span = Span::join(tx.sent.span, Some(Span { first, last: ids.last_relayed }));
@@ -152,6 +155,9 @@ pub(crate) fn trim<S: Store>(tx: &mut Tx<'_, S>, command: &TrimRelayed) -> Done 
         }
         tx.rows.delete(&key::parcel(*number))?;
         tx.rows.remove(&key::transit_order(&place, *number), &[])?;
+        for tag in stored.tags {
+            tx.rows.remove(&key::tagged(&place, tag, *number), &[])?;
+        }
         let namespace = key::namespace_of_transit(&place)?;
         if let Some(via) = stored.via {
             tx.rows.remove(&key::onward(namespace, via, *number), &[])?;

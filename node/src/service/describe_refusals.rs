@@ -12,6 +12,7 @@ impl Describe for Refusal {
             Self::LagReached { .. } => {
                 told.action("start a consumer, seek or delete the subscription, or raise its max_lag")
             }
+            Self::StepsHeldUp { .. } => told.action("retry when the shard is back; see `quorate shard list`"),
             Self::PreconditionFailed { part: Part::Settle, .. } => told.action(Reason::StaleLease.action()),
             _ => told,
         };
@@ -44,7 +45,7 @@ fn reason(refusal: &Refusal) -> Reason {
         Refusal::QueueFull { .. } | Refusal::LagReached { .. } | Refusal::CopiesPending { .. } => {
             Reason::QueueFull
         }
-        Refusal::TransitFull { .. } | Refusal::Stopped(_) => Reason::QueueFull,
+        Refusal::TransitFull { .. } | Refusal::Stopped(_) | Refusal::StepsHeldUp { .. } => Reason::QueueFull,
         Refusal::PartitionRequired { .. } => Reason::PartitionRequired,
         Refusal::TooFewPartitions(_) => Reason::TooFewPartitions,
         Refusal::CrossPartition { .. } => Reason::CrossPartition,
@@ -86,6 +87,9 @@ fn details(refusal: &Refusal) -> Details {
         Refusal::UnknownExchange(name) => facts([("exchange", name)]),
         Refusal::AwaitsQueue(queue) => facts([("what", &"messages in transit"), ("queue", queue)]),
         Refusal::Stopped(queue) => facts([("what", &"stopped binding or route"), ("queue", queue)]),
+        Refusal::StepsHeldUp { name, shard } => {
+            facts([("what", &"steps in transit"), ("name", name), ("shard", shard)])
+        }
         Refusal::InUse { name, what } => facts([("name", name), ("what", what)]),
         Refusal::UnknownId(id) => facts([("id", id)]),
         Refusal::UnknownUser(name) | Refusal::UserExists(name) => facts([("user", name)]),

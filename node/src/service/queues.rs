@@ -165,7 +165,7 @@ impl Service {
         let command = Reschedule { namespace: context.namespace().into(), ..command };
         if command.id.starts_with(quorate_terms::joins::EVENT_PREFIX) {
             context.permit_command(&command.clone().into())?;
-            Box::pin(self.check_no_step(context, &command.id)).await?;
+            Box::pin(self.check_no_step(context, &command.id, false)).await?;
         }
         self.propose(context, command).await
     }

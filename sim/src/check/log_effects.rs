@@ -391,6 +391,7 @@ pub(super) fn reason(refusal: &Refusal) -> &'static str {
         | Refusal::LagReached { .. }
         | Refusal::CopiesPending { .. }
         | Refusal::Stopped(_)
+        | Refusal::StepsHeldUp { .. }
         | Refusal::TransitFull { .. } => "QUEUE_FULL",
         Refusal::PartitionRequired { .. } => "PARTITION_REQUIRED",
         Refusal::TooFewPartitions(_) => "TOO_FEW_PARTITIONS",

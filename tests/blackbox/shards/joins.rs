@@ -1,13 +1,16 @@
-//! Fan-ins and events across shards, with records from before format version 7.
+//! Fan-ins and events across shards, during outages and with records from before format version 7.
 
 use std::time::Duration;
 
 use base64::Engine as _;
 use prost::Message as _;
-use quorate_client::{Client, Message, QueueSettings, StepOutcome, SubscriptionSettings};
+use quorate_client::{
+    Client, Message, QueueSettings, Reason, StepOutcome, SubscriptionSettings, Transaction,
+};
 use serde_json::json;
 use tokio::time::timeout;
 
+use super::{move_to, pin, run, start};
 use crate::harness::{Cluster, runtime, s};
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -74,5 +77,72 @@ fn steps_find_the_records_that_an_older_client_left_in_other_shards() {
         }
         assert_eq!(continued(&client, 6).await, [0, 1, 2, 10, 11, 12]);
         assert_eq!(client.queues().stat("then", "").await.expect("it exists").length, 0);
+    });
+}
+
+/// The namespace `shop` with the queue `then`. Only this partition needs the nodes 3 and 4.
+fn with_fragile_partition(partition: u64) -> Cluster {
+    let mut cluster = start(2, &[]);
+    run(&cluster, "namespace create shop --partitions 3 --shards 3 --timeout 60s").ok();
+    pin(&cluster, partition + 1, [0, 3, 4]);
+    (1..=3).filter(|shard| *shard != partition + 1).for_each(|shard| move_to(&cluster, shard, [0, 1, 2]));
+    cluster.use_namespace("shop");
+    run(&cluster, "queue create then --partitions 3").ok();
+    cluster
+}
+
+async fn assert_held_up(transaction: Transaction) {
+    let error = transaction.commit().await.expect_err("a refusal");
+    assert!(error.is_backpressure() && error.to_string().contains("which is down"), "{error}");
+}
+
+#[test]
+fn steps_and_removals_keep_their_order_while_partition_0_is_down() {
+    let mut cluster = with_fragile_partition(0);
+    let client = cluster.client(s(60)).in_namespace("shop");
+    let then = client.queue::<u32>("then");
+    let other = || client.partition(2).transaction();
+    let runtime = runtime();
+    runtime.block_on(async {
+        for (name, local) in [("paid", client.partition(1)), ("freed", client.partition(2))] {
+            local.transaction().wait_for_event(name, DAY, &then, 7).commit().await.expect("a commit");
+        }
+        [3, 4].into_iter().for_each(|index| cluster.kill(index));
+        let steps =
+            client.with_timeout(s(15)).partition(1).transaction().signal("paid", &1).delete("event/freed");
+        assert_eq!(steps.commit().await.expect_err("no arrival").reason(), Some(&Reason::InTransit));
+        assert_held_up(other().delete("event/paid")).await;
+        assert_held_up(other().cancel_if_delayed("then", "event/paid")).await;
+        assert_held_up(other().signal("freed", &1)).await;
+    });
+    cluster.restart(3);
+    assert_eq!(runtime.block_on(continued(&client, 1)), [7]);
+}
+
+#[test]
+fn only_the_deletion_of_an_open_name_needs_every_shard() {
+    let mut cluster = with_fragile_partition(2);
+    let client = cluster.client(s(60)).in_namespace("shop");
+    let then = client.queue::<u32>("then");
+    let step = || client.partition(0).transaction();
+    let message = || Message::new(0).partition(0);
+    runtime().block_on(async {
+        let waits = step().wait_for_event("open", DAY, &then, message()).wait_for_event(
+            "over",
+            s(0),
+            &then,
+            message(),
+        );
+        waits.fan_in("open", (0, 2), &then, message()).commit().await.expect("a commit");
+        [3, 4].into_iter().for_each(|index| cluster.kill(index));
+        assert_held_up(step().delete("event/open")).await;
+        assert_held_up(step().delete("fan-in/open")).await;
+        for allowed in [
+            step().delete("event/over").delete("event/unused"),
+            step().cancel_if_delayed("then", "event/open").delete("event/open"),
+            step().fan_in("open", (1, 2), &then, message()).delete("fan-in/open"),
+        ] {
+            allowed.commit().await.expect("a commit");
+        }
     });
 }

@@ -33,14 +33,16 @@ pub(super) fn count(store: &impl Read, pins: &mut BTreeMap<(QueueId, u64), u64>)
     let (mut counted, parcels) = (BTreeMap::<_, (u64, u64)>::new(), scan(store, &key::all(Table::Parcel))?);
     let orders = scan(store, &key::all(Table::TransitOrder))?.len();
     ensure(orders == parcels.len(), || format!("outboxes list {orders} of {} parcels", parcels.len()))?;
-    let mut onward = Vec::new();
+    let mut indexed = Vec::new();
     for (place, value) in parcels {
-        let StoredParcel { parcel, shared: id, outbox, via, .. } =
+        let StoredParcel { parcel, shared: id, outbox, via, tags, .. } =
             row::decode(&place, value).map_err(failed)?;
         let namespace = key::namespace_of_transit(&outbox).map_err(failed)?;
-        onward.extend(via.map(|via| key::onward(namespace, via, parcel.number).to_vec()));
+        let outbox = Key::read(&outbox).map_err(failed)?;
+        indexed.extend(tags.into_iter().map(|tag| key::tagged(&outbox, tag, parcel.number).to_vec()));
+        indexed.extend(via.map(|via| key::onward(namespace, via, parcel.number).to_vec()));
         let bytes = shared::read(store, namespace, id).map_err(failed)?.len() as u64;
-        let order = key::transit_order(&Key::read(&outbox).map_err(failed)?, parcel.number);
+        let order = key::transit_order(&outbox, parcel.number);
         let is_whole = bytes == parcel.lengths.iter().copied().map(u64::from).sum::<u64>();
         ensure(is_whole && store.get(&order).map_err(failed)?.is_some(), || {
             format!("{parcel:?} lacks its messages, or its place in its outbox")
@@ -49,10 +51,10 @@ pub(super) fn count(store: &impl Read, pins: &mut BTreeMap<(QueueId, u64), u64>)
         let sum = counted.entry(outbox.to_vec()).or_default();
         *sum = (sum.0 + parcel.lengths.len() as u64, sum.1 + bytes);
     }
-    onward.sort();
-    let listed = scan(store, &key::all(Table::Onward))?;
-    ensure(listed.iter().map(|(place, _)| place).eq(&onward), || {
-        "the wrong parcels are listed as onward".into()
+    indexed.sort();
+    let listed = [scan(store, &key::all(Table::Onward))?, scan(store, &key::all(Table::Tagged))?].concat();
+    ensure(listed.iter().map(|(place, _)| place).eq(&indexed), || {
+        "the indexes list the wrong parcels".into()
     })?;
     for (place, value) in scan(store, &key::all(Table::Transit))? {
         let (row, sum): (Transit, _) =

@@ -13,12 +13,13 @@ use super::explain::Obstacle;
 use super::transit::{check_target, outboxes};
 use crate::command::{Cargo, Join, JoinKind};
 use crate::joins::{self, Found, Record};
-use crate::limits::{PENDING_COPIES_MAX, RELAY_PARCELS_MAX, TRANSIT_BYTES_MAX};
+use crate::limits::{PENDING_COPIES_MAX, TRANSIT_BYTES_MAX};
 use crate::message::{Message, attributes};
 use crate::names::{KvKey, Name};
 use crate::reply::{Refusal, Span};
 use crate::store::{Read, StoreError};
-use crate::tables::row::{StoredParcel, Transit};
+use crate::subs::runs::{self, State};
+use crate::tables::row::Transit;
 use crate::tables::{Key, key, row};
 use crate::{lookup, quotas};
 
@@ -119,7 +120,7 @@ pub fn is_crowded_with_joins(store: &impl Read, namespace: &str) -> Result<bool,
     Ok(exceeds_share(outbox.messages, outbox.bytes))
 }
 
-/// The recent steps that a partition is relaying, and whose messages have one of these queues and keys.
+/// For each of these queues and keys, the last step with such a message that a partition is relaying.
 /// The iterator is used only if there are any steps.
 pub fn joins_ahead<'a>(
     store: &impl Read,
@@ -130,12 +131,13 @@ pub fn joins_ahead<'a>(
     if store.get(&outbox)?.is_none() {
         return Ok(Vec::new());
     }
-    let lanes: BTreeSet<u64> =
-        messages.map(|(queue, key)| joins::lane(queue, &key)).filter(|it| *it != 0).collect();
-    if lanes.is_empty() {
-        return Ok(Vec::new());
+    let tags: BTreeSet<u64> = messages.filter_map(|(queue, key)| joins::message_tag(queue, &key)).collect();
+    let mut found = Vec::new();
+    for tag in tags {
+        found
+            .extend(last_tagged(store, &outbox, tag, &(0..u64::MAX))?.map(|last| Span { first: last, last }));
     }
-    recent(store, &outbox, 0..u64::MAX, |it| lanes.contains(&it.lane))
+    Ok(found)
 }
 
 /// Whether other partitions of the namespace could be relaying steps.
@@ -148,41 +150,46 @@ pub fn last_of_name(
     store: &impl Read,
     outbox: &[u8],
     key: &str,
-    mut numbers: Range<u64>,
+    numbers: Range<u64>,
     with_steps: bool,
 ) -> Result<Option<u64>, ReadError> {
     let outbox = Key::read(outbox)?;
-    if !with_steps {
-        let Transit { last_removal, .. } = row::get(store, &outbox)?.unwrap_or_default();
-        numbers.end = numbers.end.min(last_removal + 1);
-    }
-    let name = joins::removal_lane(key);
-    let found = recent(store, &outbox, numbers, |it| name == if with_steps { it.name } else { it.lane })?;
-    Ok(found.first().map(|span| span.last))
+    let last = |is_removal| last_tagged(store, &outbox, joins::name_tag(key, is_removal), &numbers);
+    Ok(last(true)?.max(if with_steps { last(false)? } else { None }))
 }
 
-/// The matching parcels among the last ones with these numbers.
-fn recent(
+fn last_tagged(
     store: &impl Read,
     outbox: &Key,
-    numbers: Range<u64>,
-    matches: impl Fn(StoredParcel) -> bool,
-) -> Result<Vec<Span>, ReadError> {
-    let mut found = Vec::new();
-    let all = key::transit_orders(outbox);
-    let mut end = key::transit_order(outbox, numbers.end);
-    for _ in 0..RELAY_PARCELS_MAX {
-        let Some((order, _)) = store.last(&all, &end)? else { break };
-        let number = key::last_u64(&order)?;
-        if number < numbers.start {
-            break;
-        }
-        if row::get(store, &key::parcel(number))?.is_some_and(&matches) {
-            found.push(Span { first: number, last: number });
-        }
-        end = Key::read(&order)?;
+    tag: u64,
+    numbers: &Range<u64>,
+) -> Result<Option<u64>, StoreError> {
+    if numbers.is_empty() {
+        return Ok(None);
     }
-    Ok(found)
+    let last =
+        store.last(&key::tagged(outbox, tag, numbers.start), &key::tagged(outbox, tag, numbers.end))?;
+    last.map(|(place, _)| key::last_u64(&place)).transpose()
+}
+
+/// Whether a step could still complete the name: it lacks a child, its signal or its waiter.
+pub fn awaits_step(store: &impl Read, namespace: &str, key: &str) -> Result<bool, ReadError> {
+    let id = lookup::namespace(store, namespace)?;
+    let Ok(key) = KvKey::of(key) else { return Ok(false) };
+    let then = match joins::read(store, id, key)? {
+        Found::Record(Record::Waiting(then)) => then,
+        Found::Record(record) => return Ok(record.is_open()),
+        _ => return Ok(false),
+    };
+    // The record does not change when its timer fires or is cancelled.
+    let Some(timer) = then.timer else { return Ok(false) };
+    let Some(queue) = lookup::find_queue(store, id, Name::stored(&then.queue)?)? else { return Ok(false) };
+    for (_, sub) in lookup::subs(store, queue)? {
+        if runs::at(store, sub, timer)?.is_some_and(|run| matches!(run.state, State::Delayed { .. })) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Whether the namespace had partitioned queues before version 7, and so may have records in any partition.

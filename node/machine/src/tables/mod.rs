@@ -244,4 +244,7 @@ pub enum Table {
     OpenJoin = 70,
     /// Key: namespace. Value: `command::AvoidPartitions`. Absent while it lists none.
     Avoided = 71,
+    /// Finds the joins in an outbox by their names and the keys of their messages. Key: as in
+    /// [`Table::Transit`], one of the parcel's tags (u64), its number (u64). No value.
+    Tagged = 72,
 }

@@ -57,9 +57,6 @@ pub(crate) struct Transit {
     /// When it was created or last trimmed; 0 before version 7.
     #[prost(uint64, tag = "9")]
     pub progress_ms: u64,
-    /// The number of its last parcel that deletes a name or cancels a waiter, or 0. Since version 7.
-    #[prost(uint64, tag = "10")]
-    pub last_removal: u64,
 }
 
 /// See [`super::Table::Parcel`].
@@ -84,12 +81,9 @@ pub(crate) struct StoredParcel {
     /// The relayed parcel that it was made of. Since version 7.
     #[prost(message, optional, tag = "6")]
     pub via: Option<Via>,
-    /// Of a join: the [`lane`](crate::joins::lane) of its message. Since version 7.
-    #[prost(fixed64, tag = "7")]
-    pub lane: u64,
-    /// Of a join: the [`removal_lane`](crate::joins::removal_lane) of its name. Since version 7.
-    #[prost(fixed64, tag = "8")]
-    pub name: u64,
+    /// Of a join: see [`super::Table::Tagged`]. Since version 7.
+    #[prost(fixed64, repeated, tag = "7")]
+    pub tags: Vec<u64>,
 }
 
 /// A parcel of another partition. See [`super::Table::Onward`].

@@ -424,7 +424,7 @@ fn entries_and_resulting_rows_match_the_golden_files() {
             store.rows().map(|(key, value)| format!("{} {}\n", hex(key), hex(value))).collect();
         assert_eq!(golden(&format!("v{version}.rows"), &rows), rows);
         let tables: std::collections::BTreeSet<u8> = store.rows().map(|(key, _)| key[0]).collect();
-        let last_table = [43, 44, 44, 44, 48, 67, 71][version as usize - 1];
+        let last_table = [43, 44, 44, 44, 48, 67, 72][version as usize - 1];
         assert_eq!(tables, (1..=last_table).collect(), "a row in every table");
         assert_ne!(read::digest(&store).expect("memory works"), [0; 16]);
     }

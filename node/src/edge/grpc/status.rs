@@ -235,6 +235,7 @@ mod tests {
             Refusal::LagReached { subscription: name(), holds: 1, more: 2, limit: 3 },
             Refusal::CopiesPending { messages: 1, bytes: 2 },
             Refusal::Stopped(name()),
+            Refusal::StepsHeldUp { name: name(), shard: 1 },
             Refusal::AwaitsQueue(name()),
             Refusal::Unroutable(name()),
             Refusal::PreconditionFailed { part: Part::Require, nth: 1, found: Found::Tail(2) },

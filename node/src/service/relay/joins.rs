@@ -5,11 +5,9 @@
 //! waiter may be in that shard, because it would never reach it.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use futures::{StreamExt as _, TryStreamExt as _};
 use prost::Message as _;
 use quorate_machine::command::{Cargo, Join, JoinKind, Parcel, Relay};
 use quorate_machine::message::Message;
@@ -28,9 +26,6 @@ use crate::service::served::Served;
 use crate::service::transactions::Transaction;
 use crate::service::{Context, Service};
 use crate::shards::{FIRST, Shard, ShardId};
-
-/// For all joins of a transaction.
-pub(super) const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Service {
     /// Checks the messages of a transaction's joins, and sets their homes.
@@ -64,16 +59,13 @@ impl Service {
         }
         let each: Vec<_> =
             all.joins.iter_mut().map(|join| self.find_home(served, context.namespace(), join)).collect();
-        let search = futures::stream::iter(each).buffer_unordered(probe::AT_ONCE).try_collect::<()>();
-        let found = timeout(SEARCH_TIMEOUT, search).await;
+        let checked = probe::check_all(each).await;
         for join in &mut all.joins {
             join.removes = false;
             join.keeps_open = false;
         }
-        match found {
-            Ok(Err(error)) => probe::unless_committed(shard, all, error).await,
-            Ok(Ok(())) | Err(_) => Ok(()),
-        }
+        let Err(error) = checked else { return Ok(()) };
+        probe::unless_committed(shard, all, error).await
     }
 
     async fn find_home(&self, served: &Served, namespace: &str, join: &mut Join) -> Result<(), CommandError> {

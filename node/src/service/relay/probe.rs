@@ -16,7 +16,7 @@ use quorate_machine::message::{Message, attributes};
 use quorate_machine::read::{self, ReadError};
 use quorate_machine::reply::Refusal;
 use quorate_raft::directory::RelayResponse;
-use quorate_terms::joins::STEP_FIELD;
+use quorate_terms::joins::{EVENT_PREFIX, STEP_FIELD};
 use quorate_terms::partitions::{bind, split};
 use quorate_terms::routing::EXCHANGES;
 use tokio::time::{Instant, timeout};
@@ -29,7 +29,9 @@ use crate::shards::Shard;
 
 pub(super) const TIMEOUT: Duration = Duration::from_millis(500);
 const GOOD_FOR: Duration = Duration::from_secs(10);
-pub(super) const AT_ONCE: usize = 16;
+/// For all checks of a transaction's joins.
+const CHECKS_TIMEOUT: Duration = Duration::from_secs(10);
+const AT_ONCE: usize = 16;
 const REMEMBERED_MAX: usize = 1024;
 // The kinds of refusal in an answer's `next`. Any other says in `blocked` why the message is invalid.
 /// The queue does not exist.
@@ -48,6 +50,8 @@ const BACKLOG: u64 = 7;
 pub(super) const IN_TRANSIT: u64 = 8;
 /// No refusal: there is no record here, but one from before version 7 may be in any partition.
 pub(super) const MAY_BE_ELSEWHERE: u64 = 9;
+/// No refusal: a step could still complete the name.
+pub(super) const AWAITS_STEP: u64 = 10;
 
 /// The routes of a transaction's subjects and exchanges.
 pub(in crate::service) type Routes = (Vec<SubjectRoute>, Vec<ExchangeRoute>);
@@ -79,6 +83,11 @@ impl Service {
         {
             let each = messages.iter().map(|encoded| outline(queue, encoded));
             outlines.extend(each.map(|one| ((queue.clone(), Bytes::from(one.encode_to_vec())), one)));
+        }
+        // The cancel of a waiter is relayed too. Every queue takes a message with a key.
+        for cancel in all.cancel.iter().filter(|it| it.id.starts_with(EVENT_PREFIX) && !is_local(&it.queue)) {
+            let keyed = Message { key: Bytes::from_static(b"k"), ..Message::default() };
+            outlines.insert((cancel.queue.clone(), keyed.encode_to_vec().into()), keyed);
         }
         if outlines.is_empty() && all.publish.iter().all(|(queue, _)| queue != EXCHANGES) {
             return Ok(Routes::default());
@@ -175,6 +184,14 @@ fn outline(queue: &str, encoded: &Bytes) -> Message {
     Message { key, priority: whole.priority.min(1), partition: whole.partition, ..Message::default() }
 }
 
+/// Runs the checks of a transaction. It is postponed if they take too long.
+pub(super) async fn check_all(
+    checks: Vec<impl Future<Output = Result<(), CommandError>>>,
+) -> Result<(), CommandError> {
+    let all = futures::stream::iter(checks).buffer_unordered(AT_ONCE).try_collect();
+    timeout(CHECKS_TIMEOUT, all).await.unwrap_or_else(|_| Err(Refusal::Postponed.into()))
+}
+
 /// Fails with the error, unless an earlier attempt has committed the transaction while it was still valid.
 pub(super) async fn unless_committed(
     shard: &Shard,
@@ -254,4 +271,15 @@ pub(super) fn respond(found: Result<RelayResponse, ReadError>) -> Result<RelayRe
         _ => {}
     }
     Ok(answer)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn unfinished_check_postpones_its_transaction() {
+        let result = check_all(vec![std::future::pending()]).await;
+        assert!(matches!(result, Err(CommandError::Refused(Refusal::Postponed))));
+    }
 }

@@ -1,12 +1,12 @@
 //! Keeps the steps of a fan-in or an event in order with the removals of its name: deletions and cancels.
 //!
 //! A request waits while another partition relays something of its name that it must not overtake. A shard
-//! that is down is skipped, but one that is changing its leader is not.
+//! that is down is skipped, except by the deletion of a name that one of its steps could complete.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use futures::{StreamExt as _, TryStreamExt as _};
 use quorate_machine::command::{Cargo, Join, JoinKind};
 use quorate_machine::read::{self, Outbound, ReadError};
 use quorate_machine::reply::Refusal;
@@ -14,15 +14,15 @@ use quorate_machine::versions::JOINS;
 use quorate_raft::directory::RelayResponse;
 use quorate_terms::joins::{EVENT_PREFIX, FAN_IN_PREFIX};
 use quorate_terms::partitions::{bind, split};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
-use super::joins::SEARCH_TIMEOUT;
 use super::probe;
 use super::silence::Silence;
 use crate::service::error::CommandError;
 use crate::service::served::Served;
 use crate::service::transactions::Transaction;
 use crate::service::{Context, Service};
+use crate::shards::ShardId;
 
 /// The kind of a question for steps and removals. Any other asks only for removals.
 const WITH_STEPS: JoinKind = JoinKind::Wait;
@@ -37,6 +37,11 @@ impl Transaction {
         let all = self.cancel.iter().map(|cancel| &cancel.id).chain(deleted);
         all.filter(|name| name.starts_with(EVENT_PREFIX) || name.starts_with(FAN_IN_PREFIX))
     }
+
+    /// Whether it deletes a removed name even if that is open, without cancelling its waiter.
+    fn discards(&self, key: &str) -> bool {
+        !Join::is_continued(&self.joins, key) && self.cancel.iter().all(|cancel| cancel.id != key)
+    }
 }
 
 impl Service {
@@ -47,12 +52,10 @@ impl Service {
         all: &Transaction,
     ) -> Result<(), CommandError> {
         context.permit_command(&all.outline(context.namespace()).into())?;
-        let each: Vec<_> = all.removed_names().map(|key| self.check_no_step(context, key)).collect();
-        let search = futures::stream::iter(each).buffer_unordered(probe::AT_ONCE).try_collect::<()>();
-        match timeout(SEARCH_TIMEOUT, search).await {
-            Ok(Err(error)) => probe::unless_committed(&context.served()?.shard, all, error).await,
-            Ok(Ok(())) | Err(_) => Ok(()),
-        }
+        let each =
+            all.removed_names().map(|key| self.check_no_step(context, key, all.discards(key))).collect();
+        let Err(error) = probe::check_all(each).await else { return Ok(()) };
+        probe::unless_committed(&context.served()?.shard, all, error).await
     }
 
     /// Before a name is removed, or its waiter rescheduled.
@@ -60,9 +63,10 @@ impl Service {
         &self,
         context: &Context,
         key: &str,
+        discards: bool,
     ) -> Result<(), CommandError> {
         let home = split(context.namespace()).1.unwrap_or(0);
-        let question = Join { kind: WITH_STEPS.into(), home, ..question(key) };
+        let question = Join { kind: WITH_STEPS.into(), home, keeps_open: !discards, ..question(key) };
         self.check_outboxes(context.served()?, context.namespace(), &question).await
     }
 
@@ -95,18 +99,37 @@ impl Service {
         if !is_partitioned || served.shard.replica.written_version() < JOINS {
             return Ok(());
         }
-        let partitions = self.other_shards(namespace).into_values().chain([0]);
-        let answers = join_all(partitions.map(|at| self.ask_about(served, namespace, at, question))).await;
-        let has_to_wait = answers.iter().any(|answer| {
-            matches!(answer, Ok(RelayResponse { next: probe::IN_TRANSIT, .. }) | Err(Silence::Passing))
-        });
-        if has_to_wait { Err(Refusal::Postponed.into()) } else { Ok(()) }
+        let first = self.0.directory.catalogue().shard_of(&bind(namespace, 0));
+        let mut shards = self.other_shards(namespace);
+        shards.insert(first, 0);
+        let answers =
+            join_all(shards.values().map(|at| self.ask_about(served, namespace, *at, question))).await;
+        let answers = shards.into_keys().zip(answers).map(|(id, answer)| (id, answer.map(|it| it.next)));
+        Ok(judge(question, first, &answers.collect())?)
+    }
+}
+
+/// Decides by each shard's answer. An outage is backpressure, so that workers do not rerun handlers.
+fn judge(
+    question: &Join,
+    first: ShardId,
+    answers: &BTreeMap<ShardId, Result<u64, Silence>>,
+) -> Result<(), Refusal> {
+    let held_up = |shard| Err(Refusal::StepsHeldUp { name: question.key.clone(), shard });
+    let is_down = |shard: &ShardId| answers[shard] == Err(Silence::Down);
+    if answers.values().any(|answer| matches!(answer, Ok(probe::IN_TRANSIT) | Err(Silence::Passing))) {
+        return if is_down(&first) { held_up(first) } else { Err(Refusal::Postponed) };
+    }
+    let may_await_step = is_down(&first) || answers[&first] == Ok(probe::AWAITS_STEP);
+    match answers.keys().find(|shard| **shard != first && is_down(shard)) {
+        Some(shard) if may_await_step && !question.keeps_open => held_up(*shard),
+        _ => Ok(()),
     }
 }
 
 /// Its `home` is a partition whose outbox does not count, because that keeps the order itself.
 fn question(key: &str) -> Join {
-    Join { key: key.into(), removes: true, ..Join::default() }
+    Join { key: key.into(), removes: true, keeps_open: true, ..Join::default() }
 }
 
 /// No valid step looks like a [`question`].
@@ -135,7 +158,9 @@ pub(super) async fn answer(
             sleep(ARRIVAL_POLL).await;
         }
     }
-    Ok(RelayResponse::default())
+    let awaits_step =
+        !question.keeps_open && read::awaits_step(&served.shard.state().read(), namespace, &question.key)?;
+    Ok(RelayResponse { next: if awaits_step { probe::AWAITS_STEP } else { 0 }, ..RelayResponse::default() })
 }
 
 /// A step that was taken stays in its outbox for as long as its message waits for a full queue.

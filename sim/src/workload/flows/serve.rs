@@ -14,6 +14,7 @@ use crate::workload::context::{Cx, LOOK};
 const WORKER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Few, so that handlers which wait without need leave none for the others.
 const HANDLERS: usize = 3;
+const FREED_ONE_IN: usize = 4;
 const SHORT_WAIT: Duration = Duration::from_millis(500);
 /// Longer than any clock jumps, and shorter than an event is kept.
 const LONG_WAIT: Duration = Duration::from_secs(5 * 24 * 60 * 60);
@@ -94,6 +95,20 @@ impl Sink<'_> {
         self.queue != LEDGER || partition < pages.ledger_partitions && !is_stalled
     }
 
+    /// Frees some finished names, from any partition. The replay checks the results.
+    async fn free_name(&self, item: usize) {
+        if self.queue != RESULTS || !item.is_multiple_of(FREED_ONE_IN) {
+            return;
+        }
+        let name = self.book.open().name(item);
+        let partition = (item / FREED_ONE_IN) as u32 % self.book.open().ledger_partitions.max(1);
+        let client = self.client.with_timeout(SHORT_WAIT);
+        let client = if partition > 0 { client.partition(partition) } else { client };
+        let event = format!("event/{name}");
+        let removals = client.transaction().cancel_if_delayed(RESULTS, event.as_str()).delete(&event);
+        drop(removals.delete(&format!("fan-in/{name}")).commit().await);
+    }
+
     async fn session(&self) {
         let builder = self.client.queue::<Note>(self.queue).consumer().credit(self.credit);
         let Ok(mut consumer) = builder.session_timeout(SESSION_TIMEOUT).attach().await else { return };
@@ -104,6 +119,7 @@ impl Sink<'_> {
                     self.book.open().delivered(&delivery);
                     if delivery.ack().await.is_ok() {
                         self.book.open().acknowledged(item);
+                        self.free_name(item).await;
                     }
                 }
                 Ok(None) => return,

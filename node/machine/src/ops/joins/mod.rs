@@ -138,9 +138,9 @@ fn send<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, to: Transit, join: &Join) 
         Parcel { lengths: vec![encoded.len() as u32], messages: encoded.into(), ..Parcel::default() };
     // A timeout's message has no place in the order of the steps.
     let key = if join.kind() == JoinKind::Timeout { Bytes::new() } else { decode(join.message.clone()).key };
-    let lane = if join.removes { joins::removal_lane(&join.key) } else { joins::lane(&join.queue, &key) };
-    let name = joins::removal_lane(&join.key);
-    transit::push(tx, namespace, to, StoredParcel { parcel, lane, name, ..StoredParcel::default() }).map(drop)
+    let mut tags = vec![joins::name_tag(&join.key, join.removes)];
+    tags.extend(joins::message_tag(&join.queue, &key));
+    transit::push(tx, namespace, to, StoredParcel { parcel, tags, ..StoredParcel::default() }).map(drop)
 }
 
 /// A step's message without a key, id or partition stays in the step's partition, as its other messages do.

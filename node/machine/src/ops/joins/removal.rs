@@ -13,8 +13,7 @@ use crate::ops::cancel::cancel;
 use crate::ops::put;
 use crate::reply::Refusal;
 use crate::store::Store;
-use crate::tables::key;
-use crate::tables::row::{self, Transit};
+use crate::tables::row::Transit;
 use crate::transit;
 use crate::tx::Tx;
 use crate::versions::JOINS;
@@ -99,9 +98,5 @@ fn relay<S: Store>(tx: &mut Tx<'_, S>, id: u32, namespace: &str, removal: Join) 
     }
     let to = Transit { cargo: Cargo::Joins.into(), ..here.outbox() };
     transit::check_room(tx, id, &to)?;
-    let place = key::transit(id, &to);
-    send(tx, id, to, &Join { removes: true, ..removal })?;
-    let outbox: Transit = row::get(&tx.rows, &place)?.unwrap_or_default();
-    let last_removal = tx.sent.span.map_or(0, |span| span.last);
-    Ok(tx.put_message(&place, &Transit { last_removal, ..outbox })?)
+    Ok(send(tx, id, to, &Join { removes: true, ..removal })?)
 }

@@ -30,6 +30,10 @@ pub(crate) fn transit_order(outbox: &Key, number: u64) -> Key {
     transit_orders(outbox).u64(number)
 }
 
+pub(crate) fn tagged(outbox: &Key, tag: u64, number: u64) -> Key {
+    Key::table(Table::Tagged).raw(&outbox[1..]).u64(tag).u64(number)
+}
+
 pub(crate) fn parcel(number: u64) -> Key {
     Key::table(Table::Parcel).u64(number)
 }

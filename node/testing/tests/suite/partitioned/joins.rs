@@ -89,6 +89,10 @@ async fn step_that_does_not_fit_its_record_is_refused_in_every_partition() {
             let result = unfit.commit().await;
             assert!(matches!(result, Err(Error::Config(_))), "{result:?}");
         }
+        refused(
+            local.transaction().cancel_if_delayed("missing", "event/e").commit().await,
+            &Reason::UnknownQueue,
+        );
         let missing = client.queue::<u32>("missing");
         refused(
             local.transaction().wait_for_event("other", DAY, &missing, 1).commit().await,

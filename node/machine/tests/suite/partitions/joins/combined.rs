@@ -234,3 +234,19 @@ fn rescheduled_waiter_keeps_its_record() {
     cluster.pass_time(2 * KEPT_MS);
     assert_eq!(cluster.step(0, signal("e")), Delivered);
 }
+
+#[test]
+fn step_in_transit_is_found_behind_any_number_of_newer_ones() {
+    let mut cluster = start();
+    cluster.ok(1, steps(1, [signal("first")]));
+    for round in 0..10 {
+        cluster.ok(1, steps(1, (0..30).map(|nth| signal(&format!("{round}-{nth}")))));
+    }
+    let store = cluster.store(1);
+    let outbox = read::outboxes(store, Some(&bound(1))).expect("the outboxes").remove(0);
+    let is_found = |key, with_steps| {
+        read::last_of_name(store, &outbox.key, key, 0..u64::MAX, with_steps).expect("a read").is_some()
+    };
+    assert!(is_found("event/first", true));
+    assert!(!is_found("event/first", false) && !is_found("event/other", true));
+}
