@@ -62,8 +62,8 @@ impl Directory {
         }
     }
 
-    /// Returns when this node leads the data shard, its copy has reached `revision`, and the catalogue has its
-    /// last recovery.
+    /// Returns when this node leads the data shard, its copy has reached `revision`, and the catalogue has
+    /// its last recovery.
     pub async fn await_copy(&self, shard: &Shard, revision: u64) -> Result<(), Unavailable> {
         let deadline = Instant::now() + COPY_TIMEOUT;
         loop {
