@@ -111,6 +111,11 @@ impl Ask {
         if is_stale {
             return Err("it lacks the shard's last recovery".into());
         }
+        if other.numbers_from > own.numbers_from
+            && parts.directory.is_unrecorded(me.shard, other.numbers_from)
+        {
+            return Err("its recovery is not recorded yet".into());
+        }
         if other.data_loss_epoch <= own.data_loss_epoch {
             // A recovery that the other lacks, or one on each side, leaves data that only this side has.
             let members = parts.replica.membership().members;

@@ -281,11 +281,29 @@ impl Keeper {
                 }
             },
             then = self.superseded(&shard) => then,
+            Some(()) = self.overtaken(&shard) => Then::SetAside,
         };
         self.0.caught_up.lock().remove(&shard.id());
         drop(shard);
         running.close(base).await;
         then
+    }
+
+    /// Returns `Some` if the former majority leads again before this replica's recovery is recorded.
+    async fn overtaken(&self, shard: &Shard) -> Option<()> {
+        let directory = self.directory();
+        while shard.replica.membership().members.len() <= 1 {
+            let is_unrecorded =
+                || directory.has_unrecorded_recovery(shard) && directory.is_confirmed_within(2 * RETRY);
+            if is_unrecorded()
+                && directory.ask_hosts(shard.id()).await.is_some_and(|host| host.leads)
+                && is_unrecorded()
+            {
+                return Some(());
+            }
+            sleep(RETRY).await;
+        }
+        None
     }
 
     /// Returns when the cluster has gone on without this replica's Raft group.

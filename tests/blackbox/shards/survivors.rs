@@ -128,6 +128,25 @@ fn recovered_data_shard_serves_only_after_shard_0_has_recorded_that() {
 }
 
 #[test]
+fn unrecorded_recovery_gives_way_to_the_majority_that_has_served_since() {
+    let mut cluster = Cluster::start(3, &[]);
+    place(&cluster, "shop");
+    cluster.converge();
+    [1, 2].into_iter().for_each(|index| cluster.kill(index));
+    recover(&cluster, " --shard 1");
+    until("the recovery", s(60), || cluster.nodes()[0].log_tail().contains("only member").then_some(()));
+    cluster.kill(0);
+    cluster.node(1).start();
+    cluster.restart(2);
+    run(&cluster, "publish q late --namespace shop --timeout 60s").ok();
+    cluster.restart(0);
+    let aside = cluster.nodes()[0].data_dir.join("shards/1.aside-1");
+    until("the replica is set aside", s(60), || aside.exists().then_some(()));
+    until("three voters", s(60), || (shards(&cluster)[1]["tolerance"] == 1).then_some(()));
+    assert_eq!(first_body(&cluster, "shop"), "late\n");
+}
+
+#[test]
 fn recovered_node_gives_way_if_shard_0_has_gone_on_without_it() {
     for recovers_again in [false, true] {
         let mut cluster = Cluster::start(3, &[]);

@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep};
 use super::edit::propose;
 use super::report::replica_report;
 use super::{CatalogueError, Directory, is_listed};
-use crate::shards::Shard;
 use crate::shards::error::Unavailable;
+use crate::shards::{Shard, ShardId};
 
 /// How often a leader looks for news of its membership, or retries.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
@@ -80,9 +80,20 @@ impl Directory {
     }
 
     /// Until the catalogue has a recovery, the former majority could serve again if this node crashed.
-    fn has_unrecorded_recovery(&self, shard: &Shard) -> bool {
+    pub fn has_unrecorded_recovery(&self, shard: &Shard) -> bool {
         let own = read::numbers_from(&shard.state().read()).unwrap_or(0);
-        own > 0 && own > self.last_recovery(shard.id()) && self.catalogue().layout.version >= JOINS
+        own > 0 && self.is_unrecorded(shard.id(), own)
+    }
+
+    /// The same for any replica, by where its numbers continue.
+    pub fn is_unrecorded(&self, id: ShardId, numbers_from: u64) -> bool {
+        let layout = &self.catalogue().layout;
+        layout.version >= JOINS && layout.shard(id).is_some_and(|entry| numbers_from > entry.numbers_from)
+    }
+
+    /// Whether a replica has another history than the catalogue names, and so must not act for its shard.
+    pub fn is_fenced(&self, shard: &Shard) -> bool {
+        self.lacks_recovery(&shard.replica) || self.has_unrecorded_recovery(shard)
     }
 
     async fn sync(&self, shard: &Shard, catalogue: &Catalogue) -> Result<(), CatalogueError> {

@@ -181,7 +181,8 @@ impl View {
     }
 }
 
-/// The node that leads a shard in the highest term since its last recovery, and its report.
+/// The node that leads a shard in the highest term since its last recovery, and its report. A newer recovery
+/// has not served yet, so it counts only while the former majority has no leader.
 fn leader_of<'a>(
     entry: &ShardEntry,
     heard: &'a BTreeMap<String, Heard>,
@@ -192,5 +193,5 @@ fn leader_of<'a>(
         .filter(|(_, it)| it.shard == entry.id && it.leads_in > 0 && it.cluster_id == entry.cluster_id);
     leading
         .filter(|(_, it)| it.numbers_from >= entry.numbers_from)
-        .max_by_key(|(_, it)| (it.numbers_from, it.leads_in))
+        .max_by_key(|(_, it)| (it.numbers_from == entry.numbers_from, it.numbers_from, it.leads_in))
 }

@@ -69,7 +69,7 @@ impl Rpc for Api {
         Ok(Response::new(wire::FindLeaderResponse {
             leads: replica.leads()
                 && replica.replica.is_in_touch()
-                && !self.0.directory().lacks_recovery(&replica.replica),
+                && !self.0.directory().is_fenced(&replica),
         }))
     }
 

@@ -130,6 +130,9 @@ impl Service {
         numbers: Vec<u64>,
     ) -> Sent {
         let shard = self.0.directory.catalogue().shard_of(&bind(&outbox.namespace, target));
+        while self.0.directory.is_fenced(&served.shard) {
+            sleep(RETRY_MAX).await;
+        }
         let new = || Arc::new(Semaphore::new(IN_FLIGHT_MAX));
         let turns = served.relays.turns.lock().entry(shard).or_insert_with(new).clone();
         let turn = turns.acquire().await;
