@@ -220,6 +220,11 @@ impl Record {
             || matches!(self, Self::Waiting(_) | Self::WaitingWithoutTimer(_) | Self::Early(_))
     }
 
+    /// Whether a deletion beside a child or a signal leaves it. Otherwise late children would start anew.
+    pub(crate) fn is_spared(&self) -> bool {
+        self.is_open() || matches!(self, Self::ExpiredFanIn(_))
+    }
+
     /// When the state machine has to act on it; 0: never.
     pub(crate) fn due_ms(&self) -> u64 {
         match self {
@@ -246,6 +251,11 @@ pub(crate) fn message_tag(queue: &str, key: &[u8]) -> Option<u64> {
 /// Tags a relayed step or removal by its name. The two low bits keep a parcel's tags apart.
 pub(crate) fn name_tag(key: &str, is_removal: bool) -> u64 {
     lane_of(key.as_bytes()) << 2 | u64::from(is_removal)
+}
+
+/// A further tag of a relayed signal, which has no message.
+pub(crate) fn signal_tag(key: &str) -> u64 {
+    name_tag(key, false) | 2
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {

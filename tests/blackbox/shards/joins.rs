@@ -114,6 +114,7 @@ fn steps_and_removals_keep_their_order_while_partition_0_is_down() {
         assert_held_up(other().delete("event/paid")).await;
         assert_held_up(other().cancel_if_delayed("then", "event/paid")).await;
         assert_held_up(other().signal("freed", &1)).await;
+        assert_held_up(other().signal("paid", &2)).await;
     });
     cluster.restart(3);
     assert_eq!(runtime.block_on(continued(&client, 1)), [7]);

@@ -62,7 +62,7 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
     let found = joins::read(store, id, KvKey::of(&join.key)?)?;
     let is_new_key = matches!(found, Found::Nothing);
     let record = match found {
-        Found::Record(record) if join.removes && !(join.keeps_open && record.is_open()) => None,
+        Found::Record(record) if join.removes && !(join.keeps_open && record.is_spared()) => None,
         found => found.fitting(join)?,
     };
     if is_new_key {
@@ -145,17 +145,33 @@ pub fn has_partitioned_queues(store: &impl Read, namespace: &str) -> Result<bool
     Ok(quotas::holds(store, lookup::namespace(store, namespace)?)?.partitioned_queues > 0)
 }
 
-/// The last of these parcels in an outbox that removes a name or, `with_steps`, is any join of it.
+/// The steps of a name that a request must not overtake.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Earlier {
+    /// Only its removals.
+    Removals,
+    /// Also its signals.
+    Signals,
+    /// All.
+    Steps,
+}
+
+/// The last of these parcels in an outbox that is such a step.
 pub fn last_of_name(
     store: &impl Read,
     outbox: &[u8],
     key: &str,
     numbers: Range<u64>,
-    with_steps: bool,
+    earlier: Earlier,
 ) -> Result<Option<u64>, ReadError> {
     let outbox = Key::read(outbox)?;
-    let last = |is_removal| last_tagged(store, &outbox, joins::name_tag(key, is_removal), &numbers);
-    Ok(last(true)?.max(if with_steps { last(false)? } else { None }))
+    let last = |tag| last_tagged(store, &outbox, tag, &numbers);
+    let step = match earlier {
+        Earlier::Removals => None,
+        Earlier::Signals => last(joins::signal_tag(key))?,
+        Earlier::Steps => last(joins::name_tag(key, false))?,
+    };
+    Ok(step.max(last(joins::name_tag(key, true))?))
 }
 
 fn last_tagged(

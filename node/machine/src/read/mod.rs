@@ -41,7 +41,7 @@ pub use error::ReadError;
 pub use explain::{Obstacle, explain};
 pub use held::{Held, held, holder};
 pub use joins::{
-    awaits_step, check_join, has_partitioned_queues, is_crowded_with_joins, join_home, joins_ahead,
+    Earlier, awaits_step, check_join, has_partitioned_queues, is_crowded_with_joins, join_home, joins_ahead,
     last_of_name, may_have_old_joins,
 };
 pub use kv::{KvEntry, kv, kv_keys};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_machine::command::{Cargo, Join, JoinKind};
-use quorate_machine::read::{self, Outbound, ReadError};
+use quorate_machine::read::{self, Earlier, Outbound, ReadError};
 use quorate_machine::reply::Refusal;
 use quorate_machine::versions::JOINS;
 use quorate_raft::directory::RelayResponse;
@@ -24,8 +24,10 @@ use crate::service::transactions::Transaction;
 use crate::service::{Context, Service};
 use crate::shards::ShardId;
 
-/// The kind of a question for steps and removals. Any other asks only for removals.
+/// The kind of a question for steps and removals. The default asks only for removals.
 const WITH_STEPS: JoinKind = JoinKind::Wait;
+/// The same for signals and removals.
+const WITH_SIGNALS: JoinKind = JoinKind::Timeout;
 /// Well below [`probe::TIMEOUT`].
 const ARRIVAL_WAIT: Duration = Duration::from_millis(200);
 const ARRIVAL_POLL: Duration = Duration::from_millis(5);
@@ -70,7 +72,7 @@ impl Service {
         self.check_outboxes(context.served()?, context.namespace(), &question).await
     }
 
-    /// Before a step. While partition 0 is down, it waits only for the removals of other partitions.
+    /// Before a step. While partition 0 is down, it waits only for other partitions' removals and signals.
     pub(super) async fn check_no_removal(
         &self,
         served: &Served,
@@ -79,13 +81,21 @@ impl Service {
     ) -> Result<(), CommandError> {
         let mut question = question(&step.key);
         let first = self.0.directory.catalogue().shard_of(&bind(namespace, 0));
-        if served.relays.silent.is_down(first) {
+        let is_down = served.relays.silent.is_down(first);
+        if is_down {
             question.home = split(namespace).1.unwrap_or(0);
-        } else if step.kind() == JoinKind::Signal {
-            // The first signal counts.
-            question.set_kind(WITH_STEPS);
         }
-        self.check_outboxes(served, namespace, &question).await
+        if step.kind() == JoinKind::Signal {
+            // The first signal counts.
+            question.set_kind(if is_down { WITH_SIGNALS } else { WITH_STEPS });
+        }
+        match self.check_outboxes(served, namespace, &question).await {
+            // The outage is new, and the next attempt has to wait for less.
+            Err(CommandError::Refused(Refusal::StepsHeldUp { .. })) if !is_down => {
+                Err(Refusal::Postponed.into())
+            }
+            checked => checked,
+        }
     }
 
     async fn check_outboxes(
@@ -170,12 +180,11 @@ fn last_untaken(
     question: &Join,
     end: u64,
 ) -> Result<Option<u64>, ReadError> {
+    let earlier = match question.kind() {
+        WITH_STEPS => Earlier::Steps,
+        WITH_SIGNALS => Earlier::Signals,
+        _ => Earlier::Removals,
+    };
     let numbers = served.taken(outbox)..end;
-    read::last_of_name(
-        &served.shard.state().read(),
-        &outbox.key,
-        &question.key,
-        numbers,
-        question.kind() == WITH_STEPS,
-    )
+    read::last_of_name(&served.shard.state().read(), &outbox.key, &question.key, numbers, earlier)
 }

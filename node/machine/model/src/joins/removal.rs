@@ -56,7 +56,9 @@ impl Naive {
     pub(crate) fn write_key(&mut self, namespace: &str, put: &Put, keeps_open: bool) -> Result<u64, Refusal> {
         if put.delete && ["fan-in/", "event/"].iter().any(|prefix| put.key.starts_with(prefix)) {
             let is_open = |record: Record| {
-                record.is_open_fan_in() || record.kind.starts_with("waiting") || record.kind == "early"
+                record.is_open_fan_in()
+                    || record.kind.starts_with("waiting")
+                    || ["early", "expired_fan_in"].contains(&&*record.kind)
             };
             if keeps_open && self.record_at(namespace, &put.key).is_some_and(is_open) {
                 return Ok(0);

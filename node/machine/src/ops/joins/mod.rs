@@ -139,7 +139,10 @@ fn send<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, to: Transit, join: &Join) 
     // A timeout's message has no place in the order of the steps.
     let key = if join.kind() == JoinKind::Timeout { Bytes::new() } else { decode(join.message.clone()).key };
     let mut tags = vec![joins::name_tag(&join.key, join.removes)];
-    tags.extend(joins::message_tag(&join.queue, &key));
+    tags.extend(match join.kind() {
+        JoinKind::Signal => Some(joins::signal_tag(&join.key)),
+        _ => joins::message_tag(&join.queue, &key),
+    });
     transit::push(tx, namespace, to, StoredParcel { parcel, tags, ..StoredParcel::default() }).map(drop)
 }
 

@@ -34,7 +34,7 @@ pub(in crate::ops) fn write_key<S: Store>(
 ) -> Result<u64, Stop> {
     if tx.version >= JOINS && may_delete_record(put) {
         match joins::read(&tx.rows, id, KvKey::of(&put.key)?)? {
-            Found::Record(record) if keeps_open && record.is_open() => return Ok(0),
+            Found::Record(record) if keeps_open && record.is_spared() => return Ok(0),
             Found::Record(record) => events::detach_waiter(tx, id, &put.key, &record)?,
             Found::Nothing => {
                 relay(tx, id, namespace, Join { key: put.key.clone(), keeps_open, ..Join::default() })?

@@ -3,6 +3,7 @@
 use quorate_machine::apply_within;
 use quorate_machine::command::Batch;
 use quorate_machine::limits::TIMERS_WITHDRAWN_MAX;
+use quorate_machine::read::Earlier::{Removals, Signals, Steps};
 
 use super::*;
 
@@ -244,9 +245,21 @@ fn step_in_transit_is_found_behind_any_number_of_newer_ones() {
     }
     let store = cluster.store(1);
     let outbox = read::outboxes(store, Some(&bound(1))).expect("the outboxes").remove(0);
-    let is_found = |key, with_steps| {
-        read::last_of_name(store, &outbox.key, key, 0..u64::MAX, with_steps).expect("a read").is_some()
+    let is_found = |key, earlier| {
+        read::last_of_name(store, &outbox.key, key, 0..u64::MAX, earlier).expect("a read").is_some()
     };
-    assert!(is_found("event/first", true));
-    assert!(!is_found("event/first", false) && !is_found("event/other", true));
+    assert!(is_found("event/first", Steps) && is_found("event/first", Signals));
+    assert!(!is_found("event/first", Removals) && !is_found("event/other", Steps));
+}
+
+#[test]
+fn late_children_that_delete_their_name_do_not_complete_it() {
+    let mut cluster = start();
+    cluster.step(0, timeout(2, "jobs"));
+    cluster.pass_time(TIMEOUT_MS);
+    for index in 0..2 {
+        cluster.ok(index, Transact { joins: vec![child(index, 2, "jobs")], ..deletion(index, "fan-in/f") });
+        cluster.drain();
+    }
+    assert_eq!(cluster.ready("jobs").len(), 1);
 }
