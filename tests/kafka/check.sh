@@ -16,7 +16,7 @@ lint() {
     "$bin/ruff" check --config "$root/client/python/pyproject.toml" .
     "$bin/ruff" format --config "$root/client/python/pyproject.toml" --check .
     PYTHONPATH='' MYPYPATH=.. "$bin/mypy" --strict --follow-imports silent --python-executable "$python" \
-        --untyped-calls-exclude conformance harness conftest.py
+        --untyped-calls-exclude conformance --untyped-calls-exclude protocol harness differential conftest.py
 }
 
 # The arguments go to prepare.sh.
@@ -50,8 +50,12 @@ suite)
     prepare
     isolated "$python" -m harness.suites "${@:2}"
     ;;
+differential)
+    prepare clients
+    exec "$python" -m differential "${@:2}"
+    ;;
 *)
-    echo "usage: $0 lint | test|full [PYTEST ARGUMENTS...] | suite NAME [ARGUMENTS...]" >&2
+    echo "usage: $0 lint | test|full [PYTEST ARGUMENTS...] | suite NAME [ARGUMENTS...] | differential ADDRESS SEEDS" >&2
     exit 2
     ;;
 esac

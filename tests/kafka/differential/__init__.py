@@ -1,0 +1,1 @@
+"""Sends random programs to Quorate and to Apache Kafka, and compares the results."""
