@@ -190,7 +190,7 @@ impl Peer for PeerApi {
         request: Request<wire::VoteRequest>,
     ) -> Result<Response<wire::VoteResponse>, Status> {
         let mut request = request.into_inner();
-        let replica = self.replica(request.route.take())?;
+        let replica = self.for_raft(request.route.take())?;
         let own = replica.raft().server_metrics().borrow_watched().vote;
         let answer = replica.raft().vote(vote_request(request, Some(own))?).await.map_err(fatal)?;
         Ok(Response::new(vote_response(answer, replica.wall_ms())))
@@ -201,7 +201,7 @@ impl Peer for PeerApi {
         request: Request<wire::VoteRequest>,
     ) -> Result<Response<wire::VoteResponse>, Status> {
         let mut request = request.into_inner();
-        let replica = self.replica(request.route.take())?;
+        let replica = self.for_raft(request.route.take())?;
         let answer = replica.raft().pre_vote(vote_request(request, None)?).await.map_err(fatal)?;
         Ok(Response::new(vote_response(answer, replica.wall_ms())))
     }
@@ -221,7 +221,7 @@ impl Peer for PeerApi {
         request: Request<wire::AppendRequest>,
     ) -> Result<Response<wire::AppendResponse>, Status> {
         let mut request = request.into_inner();
-        let replica = self.replica(request.route.take())?;
+        let replica = self.for_raft(request.route.take())?;
         let asked = digest_check::from_wire(request.checkpoint.as_ref());
         let differs = digest_check::from_wire(request.differs.as_ref());
         let request = append_request(request, replica.gate())?;
@@ -261,7 +261,7 @@ impl Peer for PeerApi {
         let Some(Part::Head(mut head)) = parts.message().await?.and_then(|m| m.part) else {
             return Err(incomplete("head"));
         };
-        let replica = self.replica(head.route.take())?;
+        let replica = self.for_raft(head.route.take())?;
         tokio::select! {
             biased;
             answer = snapshot::receive(&replica, head, parts) => answer.map(Response::new),
@@ -274,7 +274,7 @@ impl Peer for PeerApi {
         request: Request<wire::TransferLeaderRequest>,
     ) -> Result<Response<wire::TransferLeaderResponse>, Status> {
         let mut request = request.into_inner();
-        let raft = self.replica(request.route.take())?.raft().clone();
+        let raft = self.for_raft(request.route.take())?.raft().clone();
         let vote = request.vote.map(vote_from_wire).ok_or_else(|| incomplete("vote"))?;
         let request =
             TransferLeaderRequest::<Types>::new(vote, request.to, request.last.map(log_id_from_wire));

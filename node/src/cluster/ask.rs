@@ -121,7 +121,11 @@ impl Ask {
             let members = parts.replica.membership().members;
             let is_fellow =
                 members.iter().any(|member| member.peer.incarnation[..] == account.incarnation[..]);
-            if own.data_loss_epoch == 0 || own.data_loss_epoch == other.data_loss_epoch && is_fellow {
+            // After a restart, the state may not have applied the recovery yet.
+            let is_alone = members.iter().map(|member| member.id).eq([me.node_id]);
+            if own.data_loss_epoch == 0 && !is_alone
+                || own.data_loss_epoch == other.data_loss_epoch && is_fellow
+            {
                 return Ok(());
             }
             return left_out::mark(&parts.path, &[]).map_err(|e| e.to_string());

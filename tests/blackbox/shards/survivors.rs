@@ -91,8 +91,13 @@ fn former_majority_of_a_data_shard_does_not_serve_while_the_recovered_node_is_do
         recover(&cluster, " --shard 1");
         run(&cluster, "publish q late --namespace shop --timeout 60s").ok();
         cluster.kill(3);
+        // Their term overtakes that of the recovered node.
         cluster.node(4).start();
         cluster.restart(5);
+        for name in ["n5", "n6"].repeat(3) {
+            let only = format!("--endpoint http://{}", cluster.nodes()[4].client_addr);
+            run(&cluster, &format!("cluster transfer-leader {name} --shard 1 {only} --timeout 60s")).ok();
+        }
         let plan = || run(&cluster, "cluster recover plan --shard 1").stdout;
         until("they have the catalogue", s(60), || plan().contains("lack the shard's last").then_some(()));
         assert_ne!(run(&cluster, "publish q lost --namespace shop --timeout 5s").code, 0);

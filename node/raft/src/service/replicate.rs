@@ -24,7 +24,7 @@ impl PeerApi {
         let Some(mut first) = requests.try_next().await? else {
             return Ok(futures::stream::empty().boxed());
         };
-        let replica = self.replica(first.route.take())?;
+        let replica = self.for_raft(first.route.take())?;
         let log = replica.log().clone();
         if buggify("raft/replicate/refuse_append") {
             return Err(Status::unavailable("stream rejected (injected fault)"));

@@ -124,6 +124,27 @@ impl PeerApi {
             _ => Ok(replica),
         }
     }
+
+    /// The same for Raft's own messages. Those of another history would mix two logs.
+    pub(super) fn for_raft(&self, route: Option<wire::Route>) -> Result<Replica, Status> {
+        let sender = route.as_ref().map_or(0, |route| route.from);
+        let replica = self.replica(route)?;
+        if replica.incarnation_of(sender).is_none() && has_left_out(&replica, sender) {
+            return Err(Status::failed_precondition("the sender is no longer a member"));
+        }
+        Ok(replica)
+    }
+}
+
+/// Whether a recovery may have left out this sender, which is no member. A newer member has a higher id than
+/// the known ones, and cannot lead without a sole voter knowing.
+fn has_left_out(replica: &Replica, sender: u64) -> bool {
+    let membership = replica.membership();
+    let is_sole_voter = !membership.is_joint() && membership.target().iter().eq([&replica.me().node_id]);
+    let (_, applied) = replica.applied_membership();
+    let was_recovered =
+        quorate_machine::read::data_loss_epoch(&replica.state().read()).is_ok_and(|it| it > 0);
+    is_sole_voter || was_recovered && !applied.contains(&sender) && applied.last() > Some(&sender)
 }
 
 fn check_recipient(me: &Me, route: &wire::Route) -> Result<(), Status> {

@@ -29,6 +29,9 @@ impl Directory {
         let (mut known, mut leadership) = (self.subscribe(), shard.leadership.clone());
         let mut reported = ReplicaReport::default();
         let mut has_warned = false;
+        if self.has_unrecorded_recovery(&shard) {
+            tracing::warn!(shard = shard.id(), "not serving until shard 0 has recorded the recovery");
+        }
         loop {
             known.mark_unchanged();
             leadership.mark_unchanged();
@@ -69,7 +72,12 @@ impl Directory {
         loop {
             shard.await_leader().await?;
             let copy = read::catalogue_progress(&shard.state().read()).map_or(0, |copy| copy.complete);
-            if copy >= revision && !self.has_unrecorded_recovery(shard) || planted(Bug::ServesBeforeSync) {
+            // A new leader may still have to apply its recovery.
+            let term = shard.leadership.borrow().term;
+            let has_applied = shard.state().read().applied().last.is_some_and(|last| last.term >= term);
+            if copy >= revision && has_applied && !self.has_unrecorded_recovery(shard)
+                || planted(Bug::ServesBeforeSync)
+            {
                 return Ok(());
             }
             if Instant::now() >= deadline {
