@@ -14,6 +14,7 @@ use bytes::Bytes;
 use quorate_proto::v1;
 use quorate_proto::v1::require::Condition;
 use quorate_terms::failure;
+use quorate_terms::joins::EVENT_PREFIX;
 use quorate_terms::routing::{EXCHANGE_HEADER, EXCHANGES};
 use serde::Serialize;
 
@@ -315,6 +316,16 @@ impl Transaction {
 
     fn cancel_one(mut self, queue: &str, message: Which, if_delayed: bool) -> Self {
         let (position, id) = message.named();
+        // The server applies cancels before steps.
+        if let Some(step) =
+            self.parts.joins.iter().rfind(|step| step.key == id && id.starts_with(EVENT_PREFIX))
+        {
+            if !if_delayed || step.kind() != v1::JoinKind::Signal {
+                let problem = format!("cannot cancel {id:?} after its own step; use a later transaction");
+                self.spoilt.get_or_insert(Error::Config(problem));
+            }
+            return self;
+        }
         self.parts.cancel.push(v1::Cancel {
             queue: queue.to_owned(),
             position,

@@ -31,6 +31,8 @@ const PAUSE_LAST: Duration = Duration::from_millis(500);
 /// The longest pause between the commits of a transaction that meets backpressure.
 const BACKPRESSURE_PAUSE_MAX: Duration = Duration::from_secs(1);
 
+const HELD_UP_FOR: Duration = Duration::from_secs(10);
+
 /// A message whose handler is to run.
 pub(super) struct Again<T> {
     pub(super) delivery: Arc<Delivery<T>>,
@@ -91,7 +93,7 @@ impl<T> Handling<T> {
         let mut pause = PAUSE_FIRST;
         loop {
             let error = self.try_commit(&mut acked).await.err()?;
-            if !error.is_backpressure() {
+            if !error.is_backpressure() || is_held_up(&error) {
                 return Some(error);
             }
             if pause == PAUSE_FIRST {
@@ -112,6 +114,11 @@ impl<T> Handling<T> {
         let error = error?;
         if lost(&error) {
             tracing::warn!("the lease was lost before the commit; the transaction was not applied");
+            return None;
+        }
+        if is_held_up(&error) {
+            tracing::warn!(%error, "message postponed for {HELD_UP_FOR:?}");
+            delivery.settle_shared(Outcome::snooze(HELD_UP_FOR));
             return None;
         }
         if let Some(Handled::Again(why)) = Handled::of_transient(&error, &error) {
@@ -221,4 +228,9 @@ fn lost(error: &Error) -> bool {
         Error::StaleLease { .. } => true,
         _ => false,
     }
+}
+
+/// Whether an outage holds up one fan-in or event. Unlike a full queue, that must not stop other messages.
+fn is_held_up(error: &Error) -> bool {
+    matches!(error, Error::Refused(refusal) if refusal.details.get("what") == Some("steps in transit"))
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use prost::Message as _;
 use quorate_client::{
-    Client, Message, QueueSettings, Reason, StepOutcome, SubscriptionSettings, Transaction,
+    Client, Job, Message, QueueSettings, Reason, StepOutcome, SubscriptionSettings, Transaction,
 };
 use serde_json::json;
 use tokio::time::timeout;
@@ -138,6 +138,16 @@ fn only_the_deletion_of_an_open_name_needs_every_shard() {
         [3, 4].into_iter().for_each(|index| cluster.kill(index));
         assert_held_up(step().delete("event/open")).await;
         assert_held_up(step().delete("fan-in/open")).await;
+        // A handler whose deletion is held up makes way for the next message.
+        run(&cluster, "queue create tidy").ok();
+        let tidy = client.queue::<String>("tidy");
+        let jobs = step().publish(&tidy, "event/open".to_owned()).publish(&tidy, "other".to_owned());
+        jobs.commit().await.expect("a commit");
+        let handler = |job: Job<String>| std::future::ready(job.transaction().delete(&job.value));
+        let _worker = tidy.worker().concurrency(1).start(handler);
+        let is_done =
+            async { while client.queues().stat("tidy", "").await.expect("it exists").acknowledged == 0 {} };
+        timeout(s(60), is_done).await.expect("the second message is handled");
         for allowed in [
             step().delete("event/over").delete("event/unused"),
             step().cancel_if_delayed("then", "event/open").delete("event/open"),

@@ -107,6 +107,9 @@ impl Naive {
     }
 
     pub(crate) fn cancel(&mut self, namespace: &str, one: &Cancel) -> Result<(), Refusal> {
+        if self.has_joins && one.position == 0 && one.id.starts_with("event/") && !namespace.contains('@') {
+            return self.cancel(&quorate_terms::partitions::bind(namespace, 0), one);
+        }
         if self.cancel_waiter(namespace, one)? {
             return Ok(());
         }

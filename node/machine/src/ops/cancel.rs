@@ -1,5 +1,8 @@
 //! Cancels a message in every subscription that has not finished with it.
 
+use quorate_terms::joins::EVENT_PREFIX;
+use quorate_terms::partitions::bind;
+
 use super::reschedule::delayed;
 use crate::command::Cancel;
 use crate::effect::Effect;
@@ -12,10 +15,15 @@ use crate::subs::scan::end_tail;
 use crate::subs::{lanes, trace};
 use crate::tables::{EventKind, LaneId, QueueId, SubId};
 use crate::tx::Tx;
+use crate::versions::JOINS;
 use crate::{ids, lookup};
 
 /// A part of a transaction.
 pub(super) fn cancel<S: Store>(tx: &mut Tx<'_, S>, namespace: &str, command: &Cancel) -> Result<(), Stop> {
+    // Waiters are in partition 0.
+    let is_waiter = tx.version >= JOINS && command.position == 0 && command.id.starts_with(EVENT_PREFIX);
+    let first = (is_waiter && !namespace.contains('@')).then(|| bind(namespace, 0));
+    let namespace = first.as_deref().unwrap_or(namespace);
     if super::joins::cancel_waiter(tx, namespace, command)? {
         return Ok(());
     }

@@ -4,7 +4,7 @@
 //! not answer is skipped: the step then commits, and waits for partition 0. A signal fails instead if its
 //! waiter may be in that shard, because it would never reach it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures::future::join_all;
@@ -57,10 +57,17 @@ impl Service {
                 join.keeps_open = keeps_open;
             }
         }
-        let each: Vec<_> =
-            all.joins.iter_mut().map(|join| self.find_home(served, context.namespace(), join)).collect();
+        // The children of a batch differ only in their indexes.
+        let mut seen = BTreeSet::new();
+        let mut distinct = Vec::from_iter(
+            all.joins.iter().filter(|it| seen.insert((&it.key, it.kind, it.of, &it.queue))).cloned(),
+        );
+        let each =
+            distinct.iter_mut().map(|join| self.find_home(served, context.namespace(), join)).collect();
         let checked = probe::check_all(each).await;
         for join in &mut all.joins {
+            let same = distinct.iter().find(|it| it.key == join.key && it.kind == join.kind);
+            join.home = same.map_or(0, |it| it.home);
             join.removes = false;
             join.keeps_open = false;
         }

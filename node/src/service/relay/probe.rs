@@ -29,8 +29,8 @@ use crate::shards::Shard;
 
 pub(super) const TIMEOUT: Duration = Duration::from_millis(500);
 const GOOD_FOR: Duration = Duration::from_secs(10);
-/// For all checks of a transaction's joins.
-const CHECKS_TIMEOUT: Duration = Duration::from_secs(10);
+/// For the questions about one name.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const AT_ONCE: usize = 16;
 const REMEMBERED_MAX: usize = 1024;
 // The kinds of refusal in an answer's `next`. Any other says in `blocked` why the message is invalid.
@@ -184,12 +184,15 @@ fn outline(queue: &str, encoded: &Bytes) -> Message {
     Message { key, priority: whole.priority.min(1), partition: whole.partition, ..Message::default() }
 }
 
-/// Runs the checks of a transaction. It is postponed if they take too long.
+/// Runs the checks of a transaction. It is postponed if one takes too long.
 pub(super) async fn check_all(
     checks: Vec<impl Future<Output = Result<(), CommandError>>>,
 ) -> Result<(), CommandError> {
-    let all = futures::stream::iter(checks).buffer_unordered(AT_ONCE).try_collect();
-    timeout(CHECKS_TIMEOUT, all).await.unwrap_or_else(|_| Err(Refusal::Postponed.into()))
+    let limited = |check| async {
+        timeout(CHECK_TIMEOUT, check).await.unwrap_or_else(|_| Err(Refusal::Postponed.into()))
+    };
+    let each = Vec::from_iter(checks.into_iter().map(limited));
+    futures::stream::iter(each).buffer_unordered(AT_ONCE).try_collect().await
 }
 
 /// Fails with the error, unless an earlier attempt has committed the transaction while it was still valid.

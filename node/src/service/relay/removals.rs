@@ -119,7 +119,7 @@ impl Service {
     }
 }
 
-/// Decides by each shard's answer. An outage is backpressure, so that workers do not rerun handlers.
+/// Decides by each shard's answer. An outage is backpressure, which costs a message no attempt.
 fn judge(
     question: &Join,
     first: ShardId,

@@ -353,3 +353,18 @@ async fn deletion_does_not_overtake_a_signal() {
         assert_eq!(client.queues().stat("ship", "").await.unwrap().delayed, 0);
     }
 }
+
+#[tokio::test]
+async fn cancel_does_not_overtake_a_step_of_its_own_transaction() {
+    let (_cluster, client) = start(2).await;
+    let wait = |name| client.transaction().wait_for_event(name, DAY, &client.queue::<u32>("q"), 1);
+    let result = wait("a").cancel_if_delayed("q", "event/a").commit().await;
+    assert!(matches!(result, Err(Error::Config(_))), "{result:?}");
+    for name in ["a", "b"] {
+        wait(name).commit().await.unwrap();
+    }
+    let paid = client.transaction().signal("a", &1).cancel_if_delayed("q", "event/a");
+    assert_eq!(outcome(paid).await, StepOutcome::Delivered);
+    let cancelled = client.transaction().cancel_if_delayed("q", "event/b").signal("b", &1);
+    assert_eq!(outcome(cancelled).await, StepOutcome::Late);
+}
