@@ -137,6 +137,18 @@ pub const RELAY_BYTES: usize = 256 << 10;
 
 /// Messages in one `Append`. They need consecutive offsets, so the leader cannot split them.
 pub const APPEND_MESSAGES_MAX: usize = 65_536;
+/// The same for a queue that touches rows for each message. It is librdkafka's default.
+pub const APPEND_INDEXED_MESSAGES_MAX: usize = 10_000;
+/// What a producer's state in a partition counts against the byte quota.
+pub const APPENDER_BYTES: u64 = 256;
+/// A namespace at its byte quota still records this much of failure reasons and progress.
+pub const FAILURES_RESERVE_BYTES: u64 = 1 << 20;
+/// The keys beyond its quota that [`QuotaUse::Reserve`](crate::command::QuotaUse) allows a KV.
+pub const KV_RESERVE_KEYS: u64 = 16_384;
+/// The same for bytes.
+pub const KV_RESERVE_BYTES: u64 = 4 << 20;
+/// How often retention looks at a log whose oldest chunk has an event time in the future.
+pub const RETAIN_RECHECK_MS: u64 = 60_000;
 /// The batches of a producer that a partition recognizes when they are repeated.
 pub const APPENDER_BATCHES: usize = 5;
 /// A partition forgets a producer that has been idle for this long.

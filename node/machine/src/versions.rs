@@ -45,7 +45,8 @@ pub const EXCHANGES: u32 = 5;
 pub const OUTBOXES: u32 = 6;
 /// Fan-ins and events are parts of a transaction. Partition 0 passes relayed messages on without waiting for
 /// their targets, and remembers them beyond their queue's deletion. Messages without a key avoid partitions
-/// that are down or full. A publish that a stopped binding or route would miss is refused.
+/// that are down or full. A publish that a stopped binding or route would miss is refused. Logs count
+/// compressed bytes and spare their newest records, and producers and failures count against the byte quota.
 pub const JOINS: u32 = 7;
 
 /// The versions of entries and rows that a program reads and writes.

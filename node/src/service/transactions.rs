@@ -197,6 +197,7 @@ impl Transaction {
         } = self;
         let reasons = reasons.into_list();
         Ok(Transact {
+            quota_use: 0,
             namespace,
             producer,
             epoch,

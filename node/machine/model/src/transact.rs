@@ -95,7 +95,11 @@ impl Naive {
         };
         for put in &command.put {
             fields::put(put)?;
-            done.versions.push(self.write_key(&command.namespace, put, is_continued(&put.key))?);
+            // No history is long enough to use up the reserve.
+            done.versions.push(match command.quota_use {
+                0 => self.write_key(&command.namespace, put, is_continued(&put.key))?,
+                _ => self.put(&command.namespace, put, false, false)?,
+            });
         }
         for (nth, join) in (command.publish.len() as u32..).zip(&command.joins) {
             self.join(&command.namespace, join, &command.joins, nth, &mut done)?;

@@ -65,13 +65,35 @@ pub(super) fn check(store: &impl Read) -> Result<(), String> {
         let is_former = tombstones.iter().any(|(former, _)| former[1..] == key[1..]);
         ensure(!is_former, || format!("namespace {id} exists but is marked as deleted"))?;
     }
+    let counted = counted_bytes(store)?;
     for (key, value) in scan(store, &key::all(Table::Namespace))? {
         let id = Fields::of(&key).u32().map_err(failed)?;
         let row: Namespace = row::decode(&key, value).map_err(failed)?;
+        let bytes = counted.get(&id).copied().unwrap_or_default();
+        ensure(bytes == [row.appender_bytes, row.failure_bytes], || {
+            format!("{row:?} has {bytes:?} bytes of producers and failures")
+        })?;
         let is_gone = (row.revision, row.quotas, row.queues, row.kv_keys) == (0, None, 0, 0);
         ensure(known.contains(&id) || is_gone, || {
             format!("namespace {id} has no name, but has record {row:?}")
         })?;
     }
     Ok(())
+}
+
+/// By namespace: what the rows of producers and of failures count.
+fn counted_bytes(store: &impl Read) -> Result<BTreeMap<u32, [u64; 2]>, String> {
+    let mut sums = BTreeMap::<u32, [u64; 2]>::new();
+    for (key, value) in scan(store, &key::all(Table::Log))? {
+        if let Some(queue) = key::queue_of_appender(&key) {
+            let row: row::Appender = row::decode(&key, value).map_err(failed)?;
+            sums.entry(queue.namespace).or_default()[0] += row.counted_bytes;
+        }
+    }
+    for (key, value) in scan(store, &key::all(Table::Failures))? {
+        let row: crate::tables::Failures = row::decode(&key, value).map_err(failed)?;
+        sums.entry(key::leading_sub(&key).map_err(failed)?.queue.namespace).or_default()[1] +=
+            row.counted_bytes;
+    }
+    Ok(sums)
 }

@@ -35,6 +35,7 @@ fn front(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Res
         format!("{id:?}: retention positions and the queue's end are out of order: {ends:?}")
     })?;
     let mut last_bytes = 0;
+    let oldest = chunks.iter().map(|chunk| chunk.first).find(|first| *first >= queue.kept_from);
     for chunk in chunks {
         let what = |problem: &str| format!("{id:?}: the message block at {} {problem}", chunk.first);
         ensure(chunk.bytes_before() >= last_bytes, || what("overlaps the previous message block"))?;
@@ -42,11 +43,20 @@ fn front(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Res
         ensure(last_bytes <= queue.bytes_published, || what("ends beyond the published bytes"))?;
         let passed = chunk.first < queue.kept_from;
         ensure(!passed || chunk.end() <= queue.kept_from, || what("spans the retention start position"))?;
-        ensure(passed || swept || !is_beyond(queue, chunk, 0), || what("is outside the retention limits"))?;
+        let size = queue.log.and_then(|log| log.size);
+        let info = size.map(|_| crate::log::info(store, id, chunk)).transpose().map_err(failed)?;
+        // A log knows its size only after its oldest chunk.
+        let is_measured = size.is_none() || oldest == Some(chunk.first);
+        let is_outside = is_measured && is_beyond(queue, chunk, info.as_ref(), 0);
+        ensure(passed || swept || !is_outside, || what("is outside the retention limits"))?;
         // By time a passed one may have been beyond them, too: that is in the past.
         let now_ms = crate::read::now_ms(store).map_err(failed)?;
-        ensure(!passed || is_beyond(queue, chunk, now_ms), || what("was expired by retention too early"))?;
-        let is_looked_at = (1..=too_old_ms(queue, chunk)).contains(&queue.retain_due_ms);
+        ensure(!passed || is_beyond(queue, chunk, None, now_ms), || {
+            what("was expired by retention too early")
+        })?;
+        let recheck_ms = size.map_or(0, |_| now_ms.saturating_add(crate::limits::RETAIN_RECHECK_MS));
+        let is_looked_at =
+            (1..=too_old_ms(queue, chunk, None).max(recheck_ms)).contains(&queue.retain_due_ms);
         ensure(passed || bounds.for_ms == 0 || is_looked_at, || {
             what("has a missing or late retention timer")
         })?;

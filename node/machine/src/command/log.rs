@@ -10,6 +10,10 @@ use crate::limits::TTL_MS_MAX;
 /// The retention count of a log that keeps everything. JSON can represent it exactly.
 pub const UNLIMITED_COUNT: u64 = (1 << 53) - 1;
 
+/// Kafka's defaults.
+const SEGMENT_MS: u64 = 7 * 24 * 60 * 60 * 1000;
+const SEGMENT_BYTES: u64 = 1 << 30;
+
 /// The settings of a log queue.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct LogSettings {
@@ -22,7 +26,7 @@ pub struct LogSettings {
     /// If set, only the latest message of each key is kept.
     #[prost(message, optional, tag = "3")]
     pub compaction: Option<Compaction>,
-    /// The configuration as its protocol names it. The state machine only stores it.
+    /// The configuration as its protocol names it. The state machine reads only the limits of a segment.
     #[prost(message, repeated, tag = "4")]
     pub configs: Vec<LogConfig>,
 }
@@ -50,6 +54,20 @@ pub struct LogConfig {
 }
 
 impl LogSettings {
+    /// The age and size of Kafka's active segment, which compaction spares. They come from `configs`, because
+    /// topics from before version 7 have them only there.
+    pub(crate) fn segment(&self) -> (u64, u64) {
+        if self.configs.is_empty() {
+            return (0, 0);
+        }
+        let number = |name: &str, default: u64| {
+            let given = self.configs.iter().find(|it| it.name == name);
+            given.and_then(|it| it.value.trim().parse().ok()).unwrap_or(default)
+        };
+        let age_ms = number("segment.ms", SEGMENT_MS).min(number("max.compaction.lag.ms", u64::MAX));
+        (age_ms, number("segment.bytes", SEGMENT_BYTES))
+    }
+
     /// A log needs no subscription, so it always has a bound. One that exists still gets every message.
     pub(crate) fn retain(&self) -> Retain {
         let for_ms = if self.retention_ms > TTL_MS_MAX { 0 } else { self.retention_ms };
@@ -119,6 +137,9 @@ pub struct Append {
     /// If set, a repeated batch is stored once.
     #[prost(message, optional, tag = "8")]
     pub sequence: Option<Sequence>,
+    /// Its size as its producer sent it. Retention counts no more than that. Since version 7.
+    #[prost(uint32, optional, tag = "9")]
+    pub sent_bytes: Option<u32>,
 }
 
 /// A batch's place among those of its producer in one partition.

@@ -62,8 +62,8 @@ pub use topology::{
     QueueOptions, ReadyLimit, RemoveExchange, RemoveQueue, RenewQueue, Role, Tolerance,
 };
 pub use transact::{
-    Cancel, Condition, LeaseRange, PublishTo, Put, Report, Require, RequireLengthBelow, RequireTail,
-    RequireVersion, SCHEDULE_PREFIX, SettleLease, TakeParked, Transact,
+    Cancel, Condition, LeaseRange, PublishTo, Put, QuotaUse, Report, Require, RequireLengthBelow,
+    RequireTail, RequireVersion, SCHEDULE_PREFIX, SettleLease, TakeParked, Transact,
 };
 pub use user::{ApiToken, Caller, Grant, Permission, PutUser, Resource, Scram, Subject, User};
 

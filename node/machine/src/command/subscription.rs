@@ -66,6 +66,9 @@ pub struct CreateSub {
     /// What it forwards.
     #[prost(message, required, tag = "7")]
     pub forward: Forward,
+    /// Its consumers are Kafka clients, which use no local keys. Since version 7.
+    #[prost(bool, tag = "8")]
+    pub is_share_group: bool,
 }
 
 /// Replaces a subscription's settings, but for its order, what it forwards, and what it takes of messages

@@ -64,6 +64,21 @@ pub struct Transact {
     /// Steps of fan-ins and events, applied after all other parts. Since version 7.
     #[prost(message, repeated, tag = "17")]
     pub joins: Vec<super::Join>,
+    /// A [`QuotaUse`], for its keys. Only the node sets it. Since version 7.
+    #[prost(enumeration = "QuotaUse", tag = "18")]
+    pub quota_use: i32,
+}
+
+/// How the quotas apply to the keys that a transaction writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum QuotaUse {
+    /// They have to fit.
+    Normal = 0,
+    /// They help to drain the namespace. Its messages do not count, and its KV has a reserve.
+    Reserve = 1,
+    /// They finish what has begun, and hardly grow.
+    Exempt = 2,
 }
 
 /// The result of a message that is acknowledged, or the progress of one whose lease is extended. It is

@@ -96,6 +96,9 @@ impl Op {
             Op::Relay(one) if one.floor != 0 || one.cargo() == Cargo::Joins => "this relay",
             Op::Relay(one) if one.parcels.iter().any(|parcel| parcel.is_join) => "this relay",
             Op::PartitionQueue(one) if one.is_idempotent => "an idempotent raise",
+            Op::Transact(one) if one.quota_use != 0 => "writing beyond a quota",
+            Op::Append(one) if one.sent_bytes.is_some() => "the size of a batch",
+            Op::CreateSub(one) if one.is_share_group => "marking a share group",
             Op::AvoidPartitions(_) => "avoiding a partition",
             _ => return Ok(()),
         };

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
 
-use super::{Hidden, info, state};
+use super::{Hidden, info, size, state};
 use crate::command::Compaction;
 use crate::message::{DELAYED, EXPIRES, IDENTIFIED, KEYED, PRIORITISED, RecordFields};
 use crate::store::{Read, Store, StoreError};
@@ -20,6 +20,7 @@ use crate::tables::key::{Fields, LogRow};
 use crate::tables::row::{self, LogChunk};
 use crate::tables::{Key, QueueId, key};
 use crate::tx::Tx;
+use crate::versions::JOINS;
 
 /// Messages that one step indexes.
 const STEP_MESSAGES: u64 = 256;
@@ -79,6 +80,10 @@ fn index<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, settings: Compaction) -> Res
         return Ok(Progress::WaitsUntil(tx.now_ms.saturating_add(BLOCKED_RETRY_MS)));
     }
     let Hidden { mut info, is_aborted, .. } = Hidden::of(&tx.rows, id, true, &chunk)?;
+    let due_ms = chunk.published_at_ms().saturating_add(size::spared_for_ms(tx.queue(id)?, &chunk, &info));
+    if due_ms > tx.now_ms {
+        return Ok(Progress::WaitsUntil(due_ms));
+    }
     let from = log.indexed_to.max(chunk.first);
     let (mut to, mut replaced) = (chunk.end().min(from + STEP_MESSAGES), Vec::new());
     if is_aborted && !planted(Bug::AbortedRecordSupersedes) {
@@ -94,8 +99,14 @@ fn index<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, settings: Compaction) -> Res
     }
     info.indexed_at_ms = tx.now_ms.max(1);
     tx.put_message(&key::log_row(id, LogRow::Chunk, chunk.first), &info)?;
+    size::subtract(tx.queue(id)?, &chunk, &info);
     state(tx, id)?.indexed_to = to;
+    size::add(tx.queue(id)?, &chunk, &info);
     remove(tx, id, &replaced)?;
+    if log.size.is_some() && to == chunk.end() {
+        // Retention now counts it.
+        sweep::after_publish(tx, id, &[])?;
+    }
     Ok(Progress::Made)
 }
 
@@ -105,6 +116,10 @@ fn purge<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, settings: Compaction) -> Res
     let Some(chunk) = next.filter(|it| it.end() <= log.indexed_to) else { return Ok(Progress::Idle) };
     let info = info(&tx.rows, id, &chunk)?;
     if info.has_tombstones {
+        // As in Kafka, the log ends with a record. Many clients cannot pass a gap at its end.
+        if tx.version >= JOINS && chunk.end() == tx.queue(id)?.next_position {
+            return Ok(Progress::Idle);
+        }
         let due_ms = info.indexed_at_ms.saturating_add(settings.tombstone_ms);
         if due_ms > tx.now_ms {
             return Ok(Progress::WaitsUntil(due_ms));
@@ -146,7 +161,9 @@ fn remove<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, positions: &[u64]) -> Resul
     }
     for (first, (chunk, positions)) in by_chunk {
         let mut info = info(&tx.rows, id, &chunk)?;
+        size::subtract(tx.queue(id)?, &chunk, &info);
         positions.into_iter().for_each(|position| info.remove(position - first));
+        size::add(tx.queue(id)?, &chunk, &info);
         tx.put_message(&key::log_row(id, LogRow::Chunk, first), &info)?;
         if 2 * info.removed_count() >= chunk.count() {
             tx.rows.put(&key::log_row(id, LogRow::Sparse, first), Bytes::new())?;
@@ -210,6 +227,7 @@ fn split<S: Store>(
     tx.rows.delete(&key::chunk(id, chunk.first))?;
     tx.rows.delete(&key::log_row(id, LogRow::Chunk, chunk.first))?;
     chunks::forget_with(tx, id, chunk)?;
+    size::subtract(tx.queue(id)?, chunk, info);
     let kept = Vec::from_iter((chunk.first..chunk.end()).filter(|at| !info.is_removed(at - chunk.first)));
     for stretch in kept.chunk_by(|one, next| one + 1 == *next) {
         let (first, end) = (stretch[0], stretch[0] + stretch.len() as u64);
@@ -221,10 +239,11 @@ fn split<S: Store>(
         let row =
             Chunk::encode(chunk.published_at_ms(), chunk.bytes_up_to(first), &lengths, &bytes, &columns);
         tx.namespace(id.namespace)?.bytes += bytes.len() as u64;
-        tx.rows.insert(&key::chunk(id, first), row)?;
+        tx.rows.insert(&key::chunk(id, first), row.clone())?;
         tx.rows.insert(&key::body(id, first), bytes)?;
         // Its transaction has committed, or nothing would remain.
         let info = LogChunk { removed: Vec::new(), transaction: 0, ..*info };
+        size::add(tx.queue(id)?, &Chunk::decode(&key::chunk(id, first), row)?, &info);
         tx.put_message(&key::log_row(id, LogRow::Chunk, first), &info)?;
     }
     Ok(())

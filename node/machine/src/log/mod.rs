@@ -3,6 +3,7 @@
 //! Readers and subscriptions stop at the first message of an open transaction, and skip what is [`Hidden`].
 
 pub(crate) mod compact;
+pub(crate) mod size;
 
 use crate::store::{Read, Store, StoreError};
 use crate::tables::chunk::Chunk;
@@ -17,6 +18,8 @@ pub(crate) struct Appending {
     pub(crate) time_ms: Option<u64>,
     /// See [`LogChunk::transaction`].
     pub(crate) transaction: u64,
+    /// See [`LogChunk::byte_weight`].
+    pub(crate) byte_weight: Option<u64>,
 }
 
 /// The state of a queue that is known to be a log.
@@ -60,7 +63,7 @@ impl Hidden {
 
 /// Records a new chunk, if its queue is a log.
 pub(crate) fn note<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -> Result<(), StoreError> {
-    let (Appending { time_ms, transaction }, now_ms) = (tx.appending, tx.now_ms);
+    let (Appending { time_ms, transaction, byte_weight }, now_ms) = (tx.appending, tx.now_ms);
     let Some(log) = &mut tx.queue(id)?.log else { return Ok(()) };
     let time_ms = time_ms.unwrap_or(now_ms);
     log.latest_ms = log.latest_ms.max(time_ms);
@@ -68,7 +71,12 @@ pub(crate) fn note<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -> 
         log.undecided = transaction;
     }
     let (latest_ms, compaction) = (log.latest_ms, log.compaction);
-    let info = LogChunk { time_ms, latest_ms, transaction, ..LogChunk::default() };
+    let mut info = LogChunk { time_ms, latest_ms, transaction, ..LogChunk::default() };
+    if log.size.is_some() {
+        let stored = size::byte_weight(chunk.bytes(chunk.first, chunk.end()), chunk.compressed_bytes());
+        info.byte_weight = stored.min(byte_weight.unwrap_or(stored));
+        size::add(tx.queue(id)?, chunk, &info);
+    }
     tx.put_message(&key::log_row(id, LogRow::Chunk, chunk.first), &info)?;
     if transaction != 0 {
         let open = key::log_row(id, LogRow::Open, transaction);
@@ -83,6 +91,7 @@ pub(crate) fn forget<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -
         return Ok(());
     }
     let info = info(&tx.rows, id, chunk)?;
+    size::subtract(tx.queue(id)?, chunk, &info);
     tx.rows.delete(&key::log_row(id, LogRow::Chunk, chunk.first))?;
     if info.indexed_at_ms != 0 {
         compact::unindex(tx, id, chunk, &info)?;

@@ -196,6 +196,9 @@ pub(super) fn write<S: Store>(
     let published_at_ms = if planted(Bug::NondeterministicApply) { local_clock_ms() } else { tx.now_ms };
     let Messages { lengths, bytes, producer, .. } = messages;
     skip_lost(tx, id)?;
+    if tx.queue(id)?.log.is_some_and(|log| log.size.is_none()) {
+        log::size::configure(tx, id)?;
+    }
     let all = (tx.queue(id)?.next_position, lengths.len() as u64);
     trace::note_all(tx, id, all, EventKind::Published, producer)?;
     let size = messages.size();

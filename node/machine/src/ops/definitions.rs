@@ -154,7 +154,11 @@ fn adopt_sub<S: Store>(
     let (namespace, queue, name) = names();
     match exists {
         true => run(tx, bound, UpdateSub { namespace, queue, name, settings, filter, revision: 0, forward })?,
-        false => run(tx, bound, CreateSub { namespace, queue, name, settings, filter, start, forward })?,
+        false => run(
+            tx,
+            bound,
+            CreateSub { namespace, queue, name, settings, filter, start, forward, ..CreateSub::default() },
+        )?,
     }
     let (namespace, queue, name) = names();
     run(tx, bound, SetSubOptions { namespace, queue, name, options })?;

@@ -151,6 +151,10 @@ fn sweep_range<S: Store>(
             let queue = Fields::of(&row[..row.len().saturating_sub(8)]).queue()?;
             let chunk = Chunk::decode(&row, value)?;
             forget_with(tx, queue, &chunk)?;
+        } else if row.first() == Some(&(Table::Failures as u8)) {
+            crate::subs::failures::count(tx, &row, &value, u64::saturating_sub)?;
+        } else if let Some(queue) = key::queue_of_appender(&row) {
+            super::log_append::uncount(tx, queue.namespace, &crate::tables::row::decode(&row, value)?)?;
         }
         from = found.next();
         *at = Some(from.clone());

@@ -8,9 +8,10 @@ use super::log_queue;
 use super::messages::Messages;
 use crate::command::{Append, Mark, Marker, OnFull, Sequence};
 use crate::error::{Done, Stop};
-use crate::limits::{APPENDER_BATCHES, APPENDER_TTL_MS, PUBLISH_MESSAGES_MAX};
+use crate::limits::{
+    APPEND_INDEXED_MESSAGES_MAX, APPENDER_BATCHES, APPENDER_BYTES, APPENDER_TTL_MS, PUBLISH_MESSAGES_MAX,
+};
 use crate::log::{self, Appending, compact};
-use crate::lookup;
 use crate::message::KEYED;
 use crate::reply::{Appended, Refusal, Reply};
 use crate::store::{Read, Store, StoreError};
@@ -18,6 +19,8 @@ use crate::tables::key::{AppenderId, Fields, LogRow};
 use crate::tables::row::{self, AppendedBatch, Appender};
 use crate::tables::{Key, QueueId, SubId, key};
 use crate::tx::Tx;
+use crate::versions::JOINS;
+use crate::{lookup, quotas};
 
 const SEQUENCE_MASK: u32 = i32::MAX as u32;
 
@@ -32,6 +35,9 @@ pub(crate) fn append<S: Store>(tx: &mut Tx<'_, S>, command: &Append) -> Done {
     raise_epoch(&mut row, sequence.epoch);
     if let Some(answer) = judge(&row, sequence, command.lengths.len() as u32) {
         return Ok(Reply::Appended(answer));
+    }
+    if row.due_ms == 0 && tx.version >= JOINS {
+        quotas::check_bytes(tx.namespace(id.namespace)?, APPENDER_BYTES)?;
     }
     if row.is_open && row.transaction == 0 {
         row.transaction = tx.next_position(id)?;
@@ -85,7 +91,8 @@ fn store<S: Store>(
         || settings.on_full() == OnFull::DropOldest
         || queue.ready_limit.is_some()
     {
-        Refusal::unless_at_most("messages", count, PUBLISH_MESSAGES_MAX, "messages in a batch")?;
+        let limit = if tx.version >= JOINS { APPEND_INDEXED_MESSAGES_MAX } else { PUBLISH_MESSAGES_MAX };
+        Refusal::unless_at_most("messages", count, limit, "messages in a batch")?;
     }
     let messages =
         Messages::new(&command.lengths, &command.messages, if command.has_keys { KEYED } else { 0 }, 0);
@@ -94,7 +101,8 @@ fn store<S: Store>(
     }
     let plan = append::plan(tx, id, messages)?;
     let offset = tx.next_position(id)? - tx.queue(id)?.base();
-    tx.appending = Appending { time_ms: command.time_ms, transaction };
+    let byte_weight = Some(log::size::byte_weight(messages.size(), command.sent_bytes.map(u64::from)));
+    tx.appending = Appending { time_ms: command.time_ms, transaction, byte_weight };
     plan.carry_out(tx)?;
     tx.appending = Appending::default();
     Ok(AppendedBatch { sequence: 0, count: count as u32, offset, time_ms: tx.now_ms })
@@ -168,6 +176,10 @@ fn save<S: Store>(
     mut row: Appender,
 ) -> Result<(), StoreError> {
     row.used_at_ms = tx.now_ms;
+    if row.counted_bytes == 0 && tx.version >= JOINS {
+        row.counted_bytes = APPENDER_BYTES;
+        tx.namespace(id.namespace)?.appender_bytes += APPENDER_BYTES;
+    }
     if row.due_ms == 0 {
         row.due_ms = tx.now_ms.saturating_add(APPENDER_TTL_MS);
         tx.rows.insert(&key::deadline_appender(row.due_ms, id, producer), Bytes::new())?;
@@ -184,8 +196,22 @@ pub(super) fn expire<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), S
     let Some(mut row) = row::get::<Appender>(&tx.rows, &place)? else { return Ok(()) };
     row.due_ms = if row.is_open { tx.now_ms } else { row.used_at_ms }.saturating_add(APPENDER_TTL_MS);
     if row.due_ms <= tx.now_ms || tx.find_queue(id)?.is_none() {
+        uncount(tx, id.namespace, &row)?;
         return tx.rows.delete(&place);
     }
     tx.rows.insert(&key::deadline_appender(row.due_ms, id, producer), Bytes::new())?;
     tx.put_message(&place, &row)
+}
+
+/// Returns the quota of a producer that is deleted.
+pub(super) fn uncount<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    row: &Appender,
+) -> Result<(), StoreError> {
+    if row.counted_bytes > 0 {
+        let counts = tx.namespace(namespace)?;
+        counts.appender_bytes = counts.appender_bytes.saturating_sub(row.counted_bytes);
+    }
+    Ok(())
 }

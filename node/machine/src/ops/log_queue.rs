@@ -14,6 +14,7 @@ use crate::tables::key::LogRow;
 use crate::tables::row::{self, Log};
 use crate::tables::{QueueId, key};
 use crate::tx::Tx;
+use crate::versions::JOINS;
 
 pub(crate) fn create_log<S: Store>(tx: &mut Tx<'_, S>, command: &CreateLog) -> Done {
     let CreateLog { namespace, name, partitions, settings } = command;
@@ -83,7 +84,10 @@ pub(super) fn configure<S: Store>(
     let base = tx.next_position(id)?;
     let queue = tx.queue(id)?;
     queue.log.get_or_insert_with(|| Log { base, ..Log::default() }).compaction = settings.compaction;
-    if std::mem::replace(&mut queue.settings.retain, settings.retain()) != settings.retain() {
+    let before = std::mem::replace(&mut queue.settings.retain, settings.retain());
+    log::size::configure(tx, id)?;
+    // Since version 7, the other settings decide which bytes count.
+    if before != settings.retain() || tx.version >= JOINS {
         sweep::changed(tx, id)?;
     }
     compact::wake(tx, id, tx.now_ms)

@@ -26,6 +26,7 @@ mod garbage;
 mod give_node_ids;
 mod joins;
 mod lifetime;
+mod local_keys;
 mod log_append;
 mod log_queue;
 mod lost_definitions;

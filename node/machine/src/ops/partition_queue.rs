@@ -5,6 +5,7 @@ use quorate_terms::partitions::bind;
 
 use super::create_queue::create_queue;
 use super::definitions;
+use super::local_keys;
 use crate::command::{Cargo, Definition, Op, Order, Parcel, PartitionQueue, QueueOptions, Start, StartKind};
 use crate::error::{Done, Stop};
 use crate::exchanges::options;
@@ -43,16 +44,8 @@ pub(super) fn set_count<S: Store>(
     command: &PartitionQueue,
     (id, before): (QueueId, u32),
 ) -> Result<(), Stop> {
-    let PartitionQueue { ref create, partitions, remaps_keys, lacks_partitions, .. } = *command;
-    let row = tx.namespace(id.namespace)?;
-    let keys_before = if row.partitioned_queues == 0 { 0 } else { row.key_partitions };
-    // The same number with `remaps_keys` lets a queue take over the local keys.
-    let takes_over = before == partitions && !command.is_idempotent;
-    if keys_before == 0 || remaps_keys && (before == keys_before || takes_over) {
-        row.key_partitions = partitions;
-    }
-    let targets_end =
-        if row.key_partitions == keys_before { partitions } else { partitions.max(keys_before) };
+    let PartitionQueue { ref create, partitions, lacks_partitions, .. } = *command;
+    let targets_end = local_keys::on_count(tx, id, before, command)?;
     definitions::set_partitions(tx, id, (&bind(&create.namespace, 0), &create.name), (partitions, id.queue))?;
     let definition = definitions::of(tx, id, &create.name)?;
     check(tx, id, &definition)?;
@@ -103,7 +96,9 @@ pub(super) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
             return Ok(None);
         }
         let mut before = definitions::of(tx, id, &name)?;
+        let has_workers = matches!(&op, Op::CreateSub(one) if !one.is_share_group);
         let reply = op.apply(tx)?;
+        let targets_end = if has_workers { local_keys::on_workers(tx, id, partitions)? } else { partitions };
         let mut after = definitions::of(tx, id, &name)?;
         if after.partitions > 0 {
             check(tx, id, &after)?;
@@ -119,7 +114,7 @@ pub(super) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
             after.changed_subs = [differing(&before, &after), differing(&after, &before)].concat();
             before.subs.retain(|sub| after.changed_subs.contains(&sub.name));
             after.before = Some(before.into());
-            send(tx, (id.namespace, &namespace), after, partitions)?;
+            send(tx, (id.namespace, &namespace), after, targets_end)?;
         }
         Ok(Some(reply))
     })?;

@@ -5,10 +5,10 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use crate::command::{IDEMPOTENCY_PREFIX, Put};
+use crate::command::{IDEMPOTENCY_PREFIX, Put, QuotaUse};
 use crate::effect::Effect;
 use crate::error::Stop;
-use crate::limits::KV_KEYS_MAX;
+use crate::limits::{KV_KEYS_MAX, KV_RESERVE_BYTES, KV_RESERVE_KEYS};
 use crate::names::KvKey;
 use crate::reply::Refusal;
 use crate::store::{Read, Store, StoreError};
@@ -28,6 +28,8 @@ pub(super) fn version<S: Store>(tx: &Tx<'_, S>, namespace: u32, key: KvKey<'_>) 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Writer {
     Client,
+    /// The node, with [`QuotaUse::Reserve`] or [`QuotaUse::Exempt`].
+    Node(QuotaUse),
     /// The state machine, for a fan-in or an event.
     Join {
         needs_quota: bool,
@@ -69,17 +71,21 @@ pub(super) fn write<S: Store>(
         let is_record = tx.version >= OUTBOXES && put.key.starts_with(IDEMPOTENCY_PREFIX);
         let (keys, bytes) = counts.kv_counters(is_record);
         (*keys, *bytes) = (*keys + 1, *bytes + size(&put.value));
-        if writer != (Writer::Join { needs_quota: false }) {
-            check_growth(tx.namespace(namespace)?, &counts)?;
-            let before = old.as_ref().map_or(0, |old| size(&old.value));
-            quotas::check_bytes(tx.namespace(namespace)?, size(&put.value).saturating_sub(before))?;
+        match writer {
+            Writer::Join { needs_quota: false } | Writer::Node(QuotaUse::Exempt) => {}
+            Writer::Node(_) => check_reserve(tx.namespace(namespace)?, &counts)?,
+            Writer::Client | Writer::Join { needs_quota: true } => {
+                check_growth(tx.namespace(namespace)?, &counts)?;
+                let before = old.as_ref().map_or(0, |old| size(&old.value));
+                quotas::check_bytes(tx.namespace(namespace)?, size(&put.value).saturating_sub(before))?;
+            }
         }
         let expires_ms = if put.ttl_ms == 0 { 0 } else { tx.now_ms.saturating_add(put.ttl_ms) };
         if expires_ms != 0 {
             tx.rows.insert(&key::deadline_kv(expires_ms, namespace, name), Bytes::new())?;
         }
         *tx.namespace(namespace)? = counts;
-        let is_join = writer != Writer::Client;
+        let is_join = matches!(writer, Writer::Join { .. });
         let value = Value { version, value: put.value.clone(), expires_ms, is_record, is_join };
         for row in joins::index_rows(namespace, name, &value) {
             tx.rows.insert(&row, Bytes::new())?;
@@ -109,6 +115,19 @@ fn check_growth(before: &Namespace, after: &Namespace) -> Result<(), Refusal> {
             what: "bytes in the KV of a namespace",
             limit: quotas.kv_bytes_max(),
         });
+    }
+    Ok(())
+}
+
+fn check_reserve(before: &Namespace, after: &Namespace) -> Result<(), Refusal> {
+    let quotas = after.quotas();
+    if after.kv_keys > before.kv_keys {
+        quotas::check("keys", after.kv_keys.saturating_sub(KV_RESERVE_KEYS), quotas.keys_max())?;
+    }
+    if after.kv_bytes > before.kv_bytes {
+        for limit in [quotas.bytes, quotas.kv_bytes_max()] {
+            quotas::check("bytes", after.kv_bytes.saturating_sub(KV_RESERVE_BYTES), limit)?;
+        }
     }
     Ok(())
 }

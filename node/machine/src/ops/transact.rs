@@ -15,8 +15,8 @@ use super::bounds::Bounds;
 use super::messages::Messages;
 use super::producer_session::current_in;
 use super::ranges::Range;
-use super::{cancel, joins, require, settle, split};
-use crate::command::{Join, Outcome, PublishTo, Report, SettleLease, TakeParked, Transact};
+use super::{cancel, joins, put, require, settle, split};
+use crate::command::{Join, Outcome, PublishTo, Put, QuotaUse, Report, SettleLease, TakeParked, Transact};
 use crate::error::{Done, Stop};
 use crate::limits::{ENTRY_ROWS, TRANSACTIONS_UNACKED_MAX};
 use crate::reply::{Found, Part, Placed, PositionRun, Refusal, Reply, Transacted};
@@ -66,8 +66,7 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
             }
         }
         for put in &command.put {
-            let keeps_open = Join::is_continued(&command.joins, &put.key);
-            done.versions.push(joins::write_key(tx, namespace, &command.namespace, put, keeps_open)?);
+            done.versions.push(write_key(tx, namespace, command, put)?);
             bounds.check(tx)?;
         }
         for index in 0..command.joins.len() {
@@ -86,6 +85,18 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
         *tx.routed.entry(namespace).or_default() += tx.rows.touched() - begun;
     }
     committed(tx, command, acked_seq, done?)
+}
+
+fn write_key<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    command: &Transact,
+    put: &Put,
+) -> Result<u64, Stop> {
+    if command.quota_use() != QuotaUse::Normal {
+        return put::write(tx, namespace, put, put::Writer::Node(command.quota_use()));
+    }
+    joins::write_key(tx, namespace, &command.namespace, put, Join::is_continued(&command.joins, &put.key))
 }
 
 /// Acknowledgements and extensions first, then what goes back or is parked, as [`super::settle()`] does it.

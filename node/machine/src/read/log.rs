@@ -5,9 +5,9 @@ use quorate_simpoint::{Bug, planted};
 
 use super::error::ReadError;
 use super::numbers::numbers_from;
-use super::rows::queue_row;
+use super::rows::{queue_row, sub_row};
 use super::stat::Stat;
-use crate::command::LogSettings;
+use crate::command::{LogSettings, Settings};
 use crate::limits::{PAGE_MAX, PEEK_ROWS_MAX};
 use crate::log::{self, Hidden};
 use crate::lookup;
@@ -40,6 +40,8 @@ pub struct LogInfo {
     pub bounds: LogBounds,
     /// Its id, as in [`Applied::queues`](crate::Applied::queues).
     pub queue: u64,
+    /// The latest event time that a log queue has had.
+    pub latest_ms: u64,
     /// The ranges of offsets that were left out after a loss of data.
     pub skipped: Vec<std::ops::Range<u64>>,
 }
@@ -119,6 +121,7 @@ fn info(store: &impl Read, id: QueueId, name: &str) -> Result<LogInfo, StoreErro
         revision: row.revision,
         bounds: bounds(store, id, &row)?,
         queue: id.queue,
+        latest_ms: row.log.map_or(0, |log| log.latest_ms),
         skipped: row.skipped.iter().map(|it| offset(it.from)..offset(it.to)).collect(),
     })
 }
@@ -145,6 +148,29 @@ pub(super) fn size(store: &impl Read, id: QueueId, row: &Queue) -> Result<Stat, 
         stat.oldest_age_ms = now_ms(store)?.saturating_sub(chunk.published_at_ms());
     }
     Ok(stat)
+}
+
+/// The size of a partition as Kafka would have it.
+pub fn log_bytes(store: &impl Read, namespace: &str, queue: &str) -> Result<u64, ReadError> {
+    let id = lookup::queue(store, namespace, queue)?;
+    let row = queue_row(store, id)?;
+    let Some(oldest) = chunk::from(store, id, row.passed_to)? else { return Ok(0) };
+    let size = row.log.and_then(|log| log.size);
+    let uncounted_to = size.map_or(row.bytes_published, |size| size.uncounted_to);
+    Ok(uncounted_to.saturating_sub(oldest.bytes_before())
+        + size.map_or(0, |size| size.kept / log::size::BYTE))
+}
+
+/// A subscription's settings, and two numbers that tell it from all others that have had its name.
+pub fn sub_identity(
+    store: &impl Read,
+    namespace: &str,
+    queue: &str,
+    name: &str,
+) -> Result<(Settings, [u64; 2]), ReadError> {
+    let (id, _) = lookup::whole_queue(store, namespace, queue)?;
+    let row = sub_row(store, lookup::sub(store, id, name)?)?;
+    Ok((row.settings, [id.queue, row.seat.into()]))
 }
 
 /// Reads records. An offset outside the log is refused, unless it was issued before a data loss.

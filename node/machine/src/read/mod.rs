@@ -47,7 +47,8 @@ pub use joins::{
 pub use kv::{KvEntry, kv, kv_keys};
 pub use leases::{Leased, lease_messages, lease_part};
 pub use log::{
-    AppenderInfo, LogBounds, LogInfo, Records, Stretch, Wanted, appenders, log, logs, offset_at, records,
+    AppenderInfo, LogBounds, LogInfo, Records, Stretch, Wanted, appenders, log, log_bytes, logs, offset_at,
+    records, sub_identity,
 };
 pub use messages::{Page, Stored, messages};
 pub use namespaces::{NamespaceInfo, namespace, namespaces};

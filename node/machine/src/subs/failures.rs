@@ -1,12 +1,18 @@
 //! Records the last few failure reasons of each message, for diagnosis.
 
+use bytes::Bytes;
 use prost::Message as _;
 
 use super::runs::Run;
-use crate::limits::FAILURES_MAX;
+use crate::limits::{FAILURES_MAX, FAILURES_RESERVE_BYTES};
+use crate::quotas;
 use crate::store::{Read, Store, StoreError};
 use crate::tables::{Failure, Failures, Key, SubId, key, row};
 use crate::tx::Tx;
+use crate::versions::JOINS;
+
+/// What a row takes besides its value.
+const KEY_BYTES: u64 = 32;
 
 /// The reason and the stack trace, in an entry of this version.
 pub(crate) fn split(version: u32, failure: &str) -> (&str, &str) {
@@ -39,7 +45,45 @@ pub(crate) fn note<S: Store>(
         }
         row.failures.iter_mut().filter(|_| !stack.is_empty()).for_each(|earlier| earlier.stack.clear());
         row.failures.push(failure.clone());
-        tx.rows.replace(&key, old.as_deref(), row.encode_to_vec().into())?;
+        if recount(tx, sub, &mut row)? {
+            tx.rows.replace(&key, old.as_deref(), row.encode_to_vec().into())?;
+        }
+    }
+    Ok(())
+}
+
+/// Counts a changed row against the byte quota. Returns false if it does not fit: settling must still work.
+pub(crate) fn recount<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    row: &mut Failures,
+) -> Result<bool, StoreError> {
+    if tx.version < JOINS {
+        return Ok(true);
+    }
+    let before = std::mem::take(&mut row.counted_bytes);
+    row.counted_bytes = row.encoded_len() as u64 + KEY_BYTES;
+    let counts = tx.namespace(sub.queue.namespace)?;
+    let total = counts.failure_bytes.saturating_sub(before) + row.counted_bytes;
+    let fits = total <= FAILURES_RESERVE_BYTES
+        || quotas::check_bytes(counts, row.counted_bytes.saturating_sub(before)).is_ok();
+    if fits {
+        counts.failure_bytes = total;
+    }
+    Ok(fits)
+}
+
+/// Adds a stored row to its namespace's count, or subtracts it.
+pub(crate) fn count<S: Store>(
+    tx: &mut Tx<'_, S>,
+    place: &[u8],
+    value: &Bytes,
+    by: fn(u64, u64) -> u64,
+) -> Result<(), StoreError> {
+    let Failures { counted_bytes, .. } = row::decode(place, value.clone())?;
+    if counted_bytes > 0 {
+        let counts = tx.namespace(key::leading_sub(place)?.queue.namespace)?;
+        counts.failure_bytes = by(counts.failure_bytes, counted_bytes);
     }
     Ok(())
 }
@@ -48,6 +92,7 @@ pub(crate) fn note<S: Store>(
 pub(crate) fn forget<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, from: u64, to: u64) -> Result<(), StoreError> {
     let end = key::failures(sub, to);
     while let Some((row, value)) = tx.rows.first(&key::failures(sub, from), &end)? {
+        count(tx, &row, &value, u64::saturating_sub)?;
         tx.rows.remove(&Key::read(&row)?, &value)?;
     }
     Ok(())
@@ -63,6 +108,7 @@ pub(crate) fn bring_along<S: Store>(
 ) -> Result<(), StoreError> {
     for position in from..to {
         if let Some(row) = tx.rows.get(&key::failures(old, position))? {
+            count(tx, &key::failures(new, position), &row, u64::saturating_add)?;
             tx.rows.insert(&key::failures(new, position), row)?;
         }
     }

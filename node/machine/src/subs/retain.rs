@@ -9,9 +9,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::log::size;
 use crate::store::{Read, Store, StoreError};
 use crate::tables::chunk::{self, Chunk};
-use crate::tables::row::{self, Queue};
+use crate::tables::row::{self, LogChunk, Queue};
 use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 
@@ -26,21 +27,28 @@ pub(crate) fn keeps<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: &Chunk)
     Ok(!retain.latest_per_key || tx.rows.get(&key::latest_in(queue, chunk.first))?.is_some())
 }
 
-/// Whether a chunk is beyond the bounds of size and number, or of age at a time.
-pub(crate) fn is_beyond(queue: &Queue, chunk: &Chunk, time_ms: u64) -> bool {
+/// Whether a chunk is beyond the bounds of size and number, or of age at a time. With its
+/// [log record](size::counted), no retained chunk may be older.
+pub(crate) fn is_beyond(queue: &Queue, chunk: &Chunk, info: Option<&LogChunk>, time_ms: u64) -> bool {
     let retain = &queue.settings.retain;
     let messages_after = queue.published_from(chunk.end());
     let bytes_to_end = chunk.bytes_before().saturating_add(chunk.bytes(chunk.first, chunk.end()));
-    let bytes_after = queue.bytes_published.saturating_sub(bytes_to_end);
+    let bytes_after = match info {
+        Some(info) => size::retained_after(queue, chunk, info),
+        None => queue.bytes_published.saturating_sub(bytes_to_end),
+    };
     queue.log.is_some_and(|log| chunk.end() <= log.start)
         || retain.count != 0 && messages_after >= retain.count
         || retain.bytes != 0 && bytes_after >= retain.bytes
-        || retain.for_ms != 0 && too_old_ms(queue, chunk) <= time_ms
+        || retain.for_ms != 0 && too_old_ms(queue, chunk, info) <= time_ms
 }
 
-/// When a chunk is beyond the bound of age.
-pub(crate) fn too_old_ms(queue: &Queue, chunk: &Chunk) -> u64 {
-    chunk.published_at_ms().saturating_add(queue.settings.retain.for_ms)
+/// When a chunk is beyond the bound of age. As in Kafka, a later event time extends that.
+pub(crate) fn too_old_ms(queue: &Queue, chunk: &Chunk, info: Option<&LogChunk>) -> u64 {
+    chunk
+        .published_at_ms()
+        .max(info.map_or(0, |info| info.time_ms))
+        .saturating_add(queue.settings.retain.for_ms)
 }
 
 /// Notes that the messages of a new chunk are the latest of their keys. Returns the positions that are not

@@ -73,7 +73,7 @@ pub(super) fn finish<S: Store>(
 ) -> Result<(), StoreError> {
     for (position, id, published_at_ms) in tracked(tx, sub, (run.first, run.end()))? {
         let said = if run.noted { row::get(&tx.rows, &key::failures(sub, position))? } else { None };
-        let Failures { failures, progress } = said.unwrap_or_default();
+        let Failures { failures, progress, .. } = said.unwrap_or_default();
         let outcome = if planted(Bug::CancelledShownAsDone) { EventKind::Acknowledged } else { outcome };
         let status = Status {
             position,
@@ -140,7 +140,10 @@ pub(crate) fn set_progress<S: Store>(
     let part = runs::carve(tx, sub, &run, position, position + 1)?;
     runs::write(tx, sub, &Run { noted: true, ..part })?;
     let said = row::get(&tx.rows, &key::failures(sub, position))?.unwrap_or_default();
-    tx.put_message(&key::failures(sub, position), &Failures { progress: progress.clone(), ..said })?;
+    let mut row = Failures { progress: progress.clone(), ..said };
+    if super::failures::recount(tx, sub, &mut row)? {
+        tx.put_message(&key::failures(sub, position), &row)?;
+    }
     changed(tx, sub, &part)
 }
 

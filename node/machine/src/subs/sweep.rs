@@ -7,7 +7,8 @@ use super::complete::{self, Why};
 use super::runs::{self, Run, State};
 use super::scan::end_tail;
 use super::{chunks, retain};
-use crate::limits::RETAIN_ROWS_MIN;
+use crate::limits::{RETAIN_RECHECK_MS, RETAIN_ROWS_MIN};
+use crate::log::size;
 use crate::store::{Read, Store, StoreError};
 use crate::tables::chunk::{self, Chunk};
 use crate::tables::key::Fields;
@@ -113,11 +114,22 @@ pub(crate) fn due<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<(u64, u64)
     found.retain_due_ms = 0;
     let from = found.kept_from;
     let to = match chunk::from(&tx.rows, queue, from)? {
-        Some(chunk) if retain::is_beyond(tx.queue(queue)?, &chunk, time_ms) => pass_part(tx, queue, &chunk)?,
+        Some(chunk) if is_beyond(tx, queue, &chunk, time_ms)? => pass_part(tx, queue, &chunk)?,
         _ => from,
     };
     set_due(tx, queue)?;
     Ok((from, to))
+}
+
+fn is_beyond<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    oldest: &Chunk,
+    time_ms: u64,
+) -> Result<bool, StoreError> {
+    let has_limit = tx.queue(queue)?.settings.retain.bytes != 0 || time_ms != 0;
+    let info = if has_limit { size::counted(tx, queue, oldest)? } else { None };
+    Ok(retain::is_beyond(tx.queue(queue)?, oldest, info.as_ref(), time_ms))
 }
 
 /// Lets go of a chunk that is beyond the bounds, or of as many of its messages as there is room for. Returns
@@ -131,6 +143,9 @@ fn pass_part<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: &Chunk) -> Res
             drop_everywhere(tx, queue, from, to)?;
             return Ok(to);
         }
+    }
+    if let Some(info) = size::counted(tx, queue, chunk)? {
+        size::subtract(tx.queue(queue)?, chunk, &info);
     }
     tx.queue(queue)?.pass(chunk.end());
     pass(tx, queue, chunk)?;
@@ -185,9 +200,8 @@ pub(crate) fn sweep<S: Store>(
         let Some(chunk) = chunk::at_or_after(&tx.rows, queue, from)? else { return Ok(true) };
         *at = Some(key::chunk(queue, from.max(chunk.first)));
         let next = key::chunk(queue, chunk.end());
-        let row = tx.queue(queue)?;
-        let retain = row.settings.retain;
-        if retain.has_front() && retain::is_beyond(row, &chunk, now_ms) {
+        let retain = tx.queue(queue)?.settings.retain;
+        if retain.has_front() && is_beyond(tx, queue, &chunk, now_ms)? {
             if !pass_all(tx, queue, &chunk, until)? {
                 return Ok(false);
             }
@@ -215,8 +229,7 @@ fn advance<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, time_ms: u64) -> Result
     while tx.rows.touched() < until {
         let from = tx.queue(queue)?.kept_from;
         let Some(chunk) = chunk::from(&tx.rows, queue, from)? else { return Ok(true) };
-        let row = tx.queue(queue)?;
-        if !retain::is_beyond(row, &chunk, time_ms) {
+        if !is_beyond(tx, queue, &chunk, time_ms)? {
             return Ok(true);
         }
         if !pass_all(tx, queue, &chunk, until)? {
@@ -246,8 +259,15 @@ fn set_due<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreErro
     let row = tx.queue(queue)?;
     let (old, has_age, from) = (row.retain_due_ms, row.settings.retain.for_ms != 0, row.kept_from);
     let oldest = if has_age { chunk::from(&tx.rows, queue, from)? } else { None };
+    let info = oldest.as_ref().map(|chunk| size::counted(tx, queue, chunk)).transpose()?.flatten();
+    // A chunk with a far event time may leave for another reason, and must not delay the next.
+    let recheck_ms = tx.now_ms.saturating_add(RETAIN_RECHECK_MS);
     let row = tx.queue(queue)?;
-    let new = oldest.map_or(0, |chunk| retain::too_old_ms(row, &chunk));
+    let new = oldest.map_or(0, |chunk| {
+        retain::too_old_ms(row, &chunk, info.as_ref())
+            .min(recheck_ms)
+            .max(retain::too_old_ms(row, &chunk, None))
+    });
     row.retain_due_ms = new;
     if old != new {
         if old != 0 {

@@ -8,6 +8,9 @@ pub(crate) struct Failures {
     pub failures: Vec<Failure>,
     #[prost(bytes = "bytes", tag = "2")]
     pub progress: bytes::Bytes,
+    /// What it adds to its namespace's `failure_bytes`; 0 before version 7.
+    #[prost(uint64, tag = "3")]
+    pub counted_bytes: u64,
 }
 
 /// Why a message failed once.

@@ -63,6 +63,28 @@ pub(crate) struct Log {
     /// The time of its compaction timer; 0: it has none.
     #[prost(uint64, tag = "8")]
     pub due_ms: u64,
+    /// Absent until it is appended to or configured in version 7.
+    #[prost(message, optional, tag = "9")]
+    pub size: Option<LogSize>,
+}
+
+/// What counts towards a log's size limits. See [`crate::log::size`].
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct LogSize {
+    /// The queue's published bytes when counting began.
+    #[prost(uint64, tag = "1")]
+    pub uncounted_to: u64,
+    /// The weight of the chunks that retention has not passed.
+    #[prost(uint64, tag = "2")]
+    pub kept: u64,
+    /// The part of that which compaction has not indexed.
+    #[prost(uint64, tag = "3")]
+    pub dirty: u64,
+    /// Compaction spares a chunk until it is this old, or this many bytes follow it.
+    #[prost(uint64, tag = "4")]
+    pub segment_ms: u64,
+    #[prost(uint64, tag = "5")]
+    pub segment_bytes: u64,
 }
 
 /// What a log queue knows about a chunk.
@@ -85,6 +107,9 @@ pub(crate) struct LogChunk {
     pub indexed_at_ms: u64,
     #[prost(bool, tag = "6")]
     pub has_tombstones: bool,
+    /// The weight of each of its bytes; 0 before version 7.
+    #[prost(uint64, tag = "7")]
+    pub byte_weight: u64,
 }
 
 impl LogChunk {
@@ -127,6 +152,9 @@ pub(crate) struct Appender {
     /// The time of its expiry timer.
     #[prost(uint64, tag = "8")]
     pub due_ms: u64,
+    /// What it adds to its namespace's `appender_bytes`; 0 before version 7.
+    #[prost(uint64, tag = "9")]
+    pub counted_bytes: u64,
 }
 
 /// A batch that its producer may repeat.

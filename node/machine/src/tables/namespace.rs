@@ -85,6 +85,15 @@ pub(crate) struct Namespace {
     /// None of its partitioned queues is older than version 7.
     #[prost(bool, tag = "27")]
     pub is_partitioned_since_joins: bool,
+    /// Only topics without workers have `key_partitions`, so another queue may take over. Since version 7.
+    #[prost(bool, tag = "28")]
+    pub has_unclaimed_keys: bool,
+    /// The sum of `counted_bytes` over the producers of `Append`. Since version 7.
+    #[prost(uint64, tag = "29")]
+    pub appender_bytes: u64,
+    /// The same over the rows in [`super::Table::Failures`].
+    #[prost(uint64, tag = "30")]
+    pub failure_bytes: u64,
 }
 
 impl Namespace {
@@ -96,6 +105,7 @@ impl Namespace {
     pub(crate) fn stored_bytes(&self) -> u64 {
         [self.kv_bytes, self.record_bytes, self.pinned_bytes, self.topology_bytes, self.status_bytes]
             .into_iter()
+            .chain([self.appender_bytes, self.failure_bytes])
             .fold(self.bytes, u64::saturating_add)
     }
 

@@ -13,7 +13,7 @@ pub(crate) use super::consumer::Consumer;
 pub(crate) use super::forward::{Class, Forwarding, Target, Unsent};
 pub(crate) use super::limits::{Bucket, Limits, Tenant};
 pub use super::log::LogBounds;
-pub(crate) use super::log::{AppendedBatch, Appender, Log, LogChunk};
+pub(crate) use super::log::{AppendedBatch, Appender, Log, LogChunk, LogSize};
 pub(crate) use super::namespace::{Ends, Namespace, Namespaces};
 pub(crate) use super::outbox::{Link, Outbox, Pin, Staged, StagedMessage};
 pub(crate) use super::receipt::{Receipt, ReceiptPage};

@@ -196,6 +196,7 @@ pub fn create_sub(
         _ => (settings, filtered.filter(), forward::usual(place.0, place.1)),
     };
     Op::CreateSub(CreateSub {
+        is_share_group: false,
         namespace: spoilt.namespace(),
         queue: QUEUES[place.0].into(),
         name: spoilt.name(SUBS[place.1]),

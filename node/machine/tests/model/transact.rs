@@ -251,6 +251,7 @@ impl Transacting {
             PublishTo { queue, ..publish }
         });
         Op::Transact(Transact {
+            quota_use: 0,
             tolerance: 0,
             joins: self.joins.clone(),
             reports: Vec::new(),

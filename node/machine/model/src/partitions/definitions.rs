@@ -260,9 +260,16 @@ impl Naive {
                 revision: 0,
                 forward,
             })?,
-            false => {
-                self.create_sub(&CreateSub { namespace, queue, name, settings, filter, start, forward })?
-            }
+            false => self.create_sub(&CreateSub {
+                namespace,
+                queue,
+                name,
+                settings,
+                filter,
+                start,
+                forward,
+                ..CreateSub::default()
+            })?,
         };
         let (namespace, queue, name) = names();
         self.set_sub_options(&SetSubOptions { namespace, queue, name, options })?;

@@ -29,6 +29,7 @@ fn is_plain(command: &Transact) -> bool {
     cancel.is_empty()
         && command.reports.is_empty()
         && command.joins.is_empty()
+        && command.quota_use == 0
         && take_parked.is_empty()
         && require.len().max(publish.len()).max(put.len()) <= PARTS_MAX
         && require.iter().all(is_version)

@@ -1,5 +1,6 @@
 //! Tests of log queues: appends by sequence, transactions, retention and compaction.
 
+mod limits;
 mod model;
 mod rules;
 

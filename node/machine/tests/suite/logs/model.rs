@@ -240,6 +240,8 @@ impl Model {
         if self.subscribed.is_some() {
             self.step(world, &Step::Subscribe);
         }
+        // The last tombstones stay until a record follows.
+        self.append(world, None, &[(0, true)]);
         (0..3).for_each(|_| self.step(world, &Step::Pass(TOMBSTONE_MS)));
         if self.is_compacted {
             assert_eq!(world.records(false).len(), values(&self.committed(self.start)).len());
@@ -263,5 +265,22 @@ proptest! {
         model.step(world, &Step::Compact(is_compacted));
         steps.iter().for_each(|step| model.step(world, step));
         model.finish(world);
+    }
+
+    /// Each entry's invariant check recounts the sizes.
+    #[test]
+    fn retention_by_size_leaves_the_values_after_its_start(retention_bytes in 1..60u64, steps in collection::vec(step(), 1..60)) {
+        let world = &mut World::with_log(LogSettings { retention_bytes, ..compacted() });
+        let mut model = Model::default();
+        for step in steps {
+            match step {
+                Step::Append(by, keys) => model.append(world, by, &keys),
+                Step::Pass(ms) => world.pass(ms),
+                Step::Subscribe => drop(world.one(subscribe("s").into())),
+                Step::Toggle { .. } => drop(world.one(DeleteSub { queue: LOG.into(), name: "s".into(), ..DeleteSub::default() }.into())),
+                _ => {}
+            }
+            assert_eq!(values(&world.records(true)), values(&model.committed(world.bounds().start)));
+        }
     }
 }

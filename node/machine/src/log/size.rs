@@ -1,0 +1,90 @@
+//! Measures a log as Kafka does: compressed, and without what compaction has removed. Since version 7.
+//!
+//! Each chunk has a fixed-point weight per byte, so the sums stay exact when compaction splits it.
+
+use super::{info, state};
+use crate::ops::log_settings;
+use crate::store::{Store, StoreError};
+use crate::tables::QueueId;
+use crate::tables::chunk::Chunk;
+use crate::tables::row::{LogChunk, LogSize, Queue};
+use crate::tx::Tx;
+use crate::versions::JOINS;
+
+/// The weight of a byte that is not compressed.
+pub(crate) const BYTE: u64 = 1 << 16;
+
+/// The weight of each of `plain` bytes that compress to `compressed`, if that is known.
+pub(crate) fn byte_weight(plain: u64, compressed: Option<u64>) -> u64 {
+    compressed.map_or(BYTE, |bytes| (bytes * BYTE / plain.max(1)).clamp(1, BYTE))
+}
+
+/// Starts counting, or takes over changed settings.
+pub(crate) fn configure<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(), StoreError> {
+    if tx.version < JOINS {
+        return Ok(());
+    }
+    let settings = log_settings(&tx.rows, id)?.unwrap_or_default();
+    let uncounted_to = tx.queue(id)?.bytes_published;
+    let size = state(tx, id)?.size.get_or_insert_with(|| LogSize { uncounted_to, ..LogSize::default() });
+    (size.segment_ms, size.segment_bytes) = settings.segment();
+    Ok(())
+}
+
+/// What a chunk adds to [`LogSize::kept`] and [`LogSize::dirty`].
+pub(crate) fn weights(queue: &Queue, chunk: &Chunk, info: &LogChunk) -> [u64; 2] {
+    if chunk.first < queue.passed_to {
+        return [0; 2];
+    }
+    let marked = (0..chunk.count().min(8 * info.removed.len() as u64)).filter(|nth| info.is_removed(*nth));
+    let removed: u64 = marked.map(|nth| chunk.bytes(chunk.first + nth, chunk.first + nth + 1)).sum();
+    let weight = (chunk.bytes(chunk.first, chunk.end()) - removed) * info.byte_weight;
+    [weight, if queue.log.is_some_and(|log| chunk.end() > log.indexed_to) { weight } else { 0 }]
+}
+
+/// Counts a chunk that is new, or has just changed.
+pub(crate) fn add(queue: &mut Queue, chunk: &Chunk, info: &LogChunk) {
+    update(queue, chunk, info, u64::saturating_add);
+}
+
+/// Stops counting a chunk, before any change to its [`weights`].
+pub(crate) fn subtract(queue: &mut Queue, chunk: &Chunk, info: &LogChunk) {
+    update(queue, chunk, info, u64::saturating_sub);
+}
+
+fn update(queue: &mut Queue, chunk: &Chunk, info: &LogChunk, by: fn(u64, u64) -> u64) {
+    let [kept, dirty] = weights(queue, chunk, info);
+    if let Some(size) = queue.log.as_mut().and_then(|log| log.size.as_mut()) {
+        size.kept = by(size.kept, kept);
+        size.dirty = by(size.dirty, dirty);
+    }
+}
+
+/// The log record of a chunk, if its queue counts weights.
+pub(crate) fn counted<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    chunk: &Chunk,
+) -> Result<Option<LogChunk>, StoreError> {
+    tx.queue(id)?.log.and_then(|log| log.size).map(|_| info(&tx.rows, id, chunk)).transpose()
+}
+
+/// The bytes that retention counts after the oldest chunk. What compaction still spares does not count,
+/// because it would displace keys that fit once it is compacted.
+pub(crate) fn retained_after(queue: &Queue, oldest: &Chunk, info: &LogChunk) -> u64 {
+    let log = queue.log.unwrap_or_default();
+    let size = log.size.unwrap_or_default();
+    let [kept, dirty] = weights(queue, oldest, info);
+    let bytes = size.kept.saturating_sub(kept) / BYTE;
+    if log.compaction.is_some() {
+        return bytes.saturating_sub(size.segment_bytes.min(size.dirty.saturating_sub(dirty) / BYTE));
+    }
+    bytes + size.uncounted_to.saturating_sub(oldest.bytes_up_to(oldest.end()))
+}
+
+/// The age up to which compaction spares the first chunk that it has not indexed.
+pub(crate) fn spared_for_ms(queue: &Queue, chunk: &Chunk, info: &LogChunk) -> u64 {
+    let size = queue.log.and_then(|log| log.size).unwrap_or_default();
+    let [_, own] = weights(queue, chunk, info);
+    if size.dirty.saturating_sub(own) / BYTE >= size.segment_bytes { 0 } else { size.segment_ms }
+}

@@ -1,0 +1,50 @@
+//! Decides the partition count whose queues may use a namespace's local keys.
+//!
+//! Since version 7, a topic without native workers has them only until another queue comes. Each function
+//! returns how many partitions need the queue's new definition.
+
+use crate::command::PartitionQueue;
+use crate::store::{Store, StoreError};
+use crate::tables::QueueId;
+use crate::tx::Tx;
+use crate::versions::JOINS;
+
+/// A queue with `before` partitions is about to get those of the command.
+pub(super) fn on_count<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    before: u32,
+    command: &PartitionQueue,
+) -> Result<u32, StoreError> {
+    let PartitionQueue { partitions, remaps_keys, is_idempotent, .. } = *command;
+    let is_topic = tx.version >= JOINS && tx.queue(id)?.log.is_some();
+    let claims = !is_topic || !tx.queue(id)?.subs.is_empty();
+    let row = tx.namespace(id.namespace)?;
+    let keys_before = if row.partitioned_queues == 0 { 0 } else { row.key_partitions };
+    // The same number with `remaps_keys` lets a queue take over the local keys.
+    let takes_over = remaps_keys && before == partitions && !is_idempotent;
+    // A Kafka client cannot confirm that other queues lose them.
+    let follow = remaps_keys && before == keys_before && (!is_topic || row.partitioned_queues == 1);
+    if keys_before == 0 {
+        row.has_unclaimed_keys = !claims;
+    } else if takes_over || row.has_unclaimed_keys && !is_topic {
+        row.has_unclaimed_keys = false;
+    } else if !follow {
+        return Ok(partitions);
+    }
+    row.key_partitions = partitions;
+    Ok(partitions.max(keys_before))
+}
+
+/// A partitioned queue has got a subscription for native workers.
+pub(super) fn on_workers<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    partitions: u32,
+) -> Result<u32, StoreError> {
+    let row = tx.namespace(id.namespace)?;
+    if !std::mem::take(&mut row.has_unclaimed_keys) {
+        return Ok(partitions);
+    }
+    Ok(partitions.max(std::mem::replace(&mut row.key_partitions, partitions)))
+}

@@ -1,0 +1,125 @@
+//! What counts towards a log's retention, its compaction and its namespace's quota.
+
+use quorate_machine::command::{Batch, DeleteQueue, Put, PutNamespace, QuotaUse, Quotas, Transact};
+use quorate_machine::limits::{APPENDER_BYTES, APPENDER_TTL_MS, KV_RESERVE_BYTES, RETAIN_RECHECK_MS};
+use quorate_machine::reply::Refusal;
+use quorate_machine::versions::OUTBOXES;
+
+use super::*;
+
+const SEGMENT_MS: u64 = 10 * LAG_MS;
+
+fn large(key: &str) -> [Record; 1] {
+    [record(key, &"x".repeat(1000))]
+}
+
+fn offsets(world: &World) -> Vec<u64> {
+    world.records(true).into_iter().map(|it| it.0).collect()
+}
+
+fn with_segment(bytes: u64, retention_bytes: u64) -> LogSettings {
+    let config = |(name, value): (&str, u64)| LogConfig { name: name.into(), value: value.to_string() };
+    let configs = [("segment.bytes", bytes), ("segment.ms", SEGMENT_MS)].map(config).into();
+    LogSettings { configs, retention_bytes, ..compacted() }
+}
+
+fn set_quota(world: &mut World, bytes: u64) {
+    let quotas = Some(Quotas { bytes, ..Quotas::default() });
+    world.ok(PutNamespace { name: "default".into(), revision: 1, quotas });
+}
+
+#[test]
+fn retention_counts_batches_as_they_were_sent() {
+    let mut world = World::with_log(LogSettings { retention_bytes: 450, ..LogSettings::default() });
+    for _ in 0..8 {
+        world.ok(Append { sent_bytes: Some(100), ..append(&large("a"), None) });
+    }
+    assert_eq!(offsets(&world), [3, 4, 5, 6, 7]);
+}
+
+#[test]
+fn retention_counts_the_records_of_version_6_as_before() {
+    let mut world = World::new();
+    let ops = [create(LogSettings { retention_bytes: 2500, ..LogSettings::default() }).into()];
+    let ops = ops.into_iter().chain(vec![Op::from(append(&large("a"), None)); 4]);
+    let entry =
+        Batch { format_version: OUTBOXES, ..Batch::new(world.clock_ms, ops.map(Into::into).collect()) };
+    quorate_machine::apply(&mut world.store, &entry.encode_to_vec().into()).expect("it is valid");
+    for start in [1, 2, 2] {
+        world.ok(Append { sent_bytes: Some(300), ..append(&large("a"), None) });
+        assert_eq!(world.bounds().start, start);
+    }
+}
+
+#[test]
+fn retention_does_not_count_what_compaction_removes_or_still_spares() {
+    let mut world = World::with_log(with_segment(1 << 20, 2500));
+    world.append(&large("quiet"), None);
+    for _ in 0..3 {
+        (0..5).for_each(|_| _ = world.append(&large("busy"), None));
+        world.pass(SEGMENT_MS);
+    }
+    assert_eq!(offsets(&world), [0, 15]);
+    ["b", "c"].into_iter().for_each(|key| _ = world.append(&large(key), None));
+    world.pass(SEGMENT_MS);
+    assert_eq!(offsets(&world), [15, 16, 17]);
+}
+
+#[test]
+fn compaction_spares_a_segment_by_size_and_by_age() {
+    let mut world = World::with_log(with_segment(2000, 0));
+    (0..5).for_each(|_| _ = world.append(&large("a"), None));
+    world.pass(SEGMENT_MS - 1);
+    assert_eq!(offsets(&world), [2, 3, 4]);
+    world.pass(1);
+    assert_eq!(offsets(&world), [4]);
+}
+
+#[test]
+fn last_tombstone_stays_until_a_record_follows() {
+    let mut world = World::with_log(compacted());
+    for (record, left) in [(("a".into(), None), 0), (record("b", "1"), 1)] {
+        world.append(&[record], None);
+        (0..2).for_each(|_| world.pass(TOMBSTONE_MS));
+        assert_eq!(offsets(&world), [left]);
+    }
+}
+
+#[test]
+fn event_time_in_the_future_extends_the_retention() {
+    let mut world = World::with_log(LogSettings { retention_ms: 1000, ..LogSettings::default() });
+    let ahead_ms = 3 * RETAIN_RECHECK_MS;
+    world.ok(Append { time_ms: Some(world.clock_ms + ahead_ms), ..append(&large("a"), None) });
+    world.pass(ahead_ms + 999);
+    assert_eq!(world.bounds().start, 0);
+    world.pass(1);
+    assert_eq!(world.bounds().start, 1);
+}
+
+#[test]
+fn producers_count_against_the_quota_until_they_expire_or_their_queue_is_deleted() {
+    let mut world = World::with_log(LogSettings::default());
+    set_quota(&mut world, 3 * APPENDER_BYTES);
+    let by = |producer| append(&[record("a", "1")], Some(Sequence { producer, ..Sequence::default() }));
+    (0..2).for_each(|producer| drop(world.ok(by(producer))));
+    assert!(matches!(world.one(by(2).into()), Err(Refusal::QuotaReached { what: "bytes", .. })));
+    world.pass(APPENDER_TTL_MS);
+    world.ok(by(2));
+    world.ok(DeleteQueue { name: LOG.into(), ..DeleteQueue::default() });
+    world.pass(0);
+    assert_eq!(read::namespace(&world.store, "default").expect("it exists").bytes, 0);
+}
+
+#[test]
+fn coordinators_have_a_bounded_reserve_and_can_always_finish() {
+    let mut world = World { unchecked: true, ..World::new() };
+    set_quota(&mut world, 1);
+    let mut fits = |nth: u64, quota_use: QuotaUse| {
+        let put =
+            vec![Put { key: format!("{nth:04}"), value: vec![0; (32 << 10) - 4].into(), ..Put::default() }];
+        world.one(Transact { put, quota_use: quota_use.into(), ..Transact::default() }.into()).is_ok()
+    };
+    assert!(!fits(0, QuotaUse::Normal));
+    assert_eq!((0..999).find(|nth| !fits(*nth, QuotaUse::Reserve)), Some(KV_RESERVE_BYTES >> 15));
+    assert!(fits(999, QuotaUse::Exempt));
+}
