@@ -109,10 +109,11 @@ mod users;
 mod worker;
 
 pub use answers::{
-    Act, ConsumerStat, CreatedQueue, CreatedSubscription, Diagnosis, DiskState, KafkaOffset, Layout, Member,
-    MemberVersions, Members, MessageEvent, MessageFailure, MessageState, NodeInfo, Obstacle, Peeked,
-    PeekedMessage, PlannedMove, ProducerSession, QueueCheck, QueueDetails, QueueInfo, QueueStat,
-    ReplicaStatus, Role, ShardInfo, StatDetails, SubscriptionInfo, Survivor, Unparked, Versions,
+    Act, ConsumerStat, CreatedQueue, CreatedSubscription, Diagnosis, DiskState, KafkaOffset,
+    KafkaTransaction, Layout, Member, MemberVersions, Members, MessageEvent, MessageFailure, MessageState,
+    NodeInfo, Obstacle, Peeked, PeekedMessage, PlannedMove, ProducerSession, QueueCheck, QueueDetails,
+    QueueInfo, QueueStat, ReplicaStatus, Role, ShardInfo, StatDetails, SubscriptionInfo, Survivor, Unparked,
+    Versions,
 };
 pub use backup::Backup;
 pub use client::{Client, ClientBuilder};

@@ -9200,6 +9200,51 @@ pub struct KafkaOffset {
     #[prost(uint64, optional, tag = "6")]
     pub lag: ::core::option::Option<u64>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListKafkaTransactionsRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListKafkaTransactionsResponse {
+    /// The oldest is first.
+    #[prost(message, repeated, tag = "1")]
+    pub transactions: ::prost::alloc::vec::Vec<KafkaTransaction>,
+    /// There are more than 1,000.
+    #[prost(bool, tag = "2")]
+    pub more: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KafkaTransaction {
+    /// The producer's transactional id.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// `Ongoing`, or `PrepareCommit` or `PrepareAbort` once it is decided.
+    #[prost(string, tag = "2")]
+    pub state: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub age_ms: u64,
+    /// The age at which it is aborted.
+    #[prost(uint64, tag = "4")]
+    pub timeout_ms: u64,
+    /// The first 10 topics that it writes to.
+    #[prost(string, repeated, tag = "5")]
+    pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AbortKafkaTransactionRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    /// The producer's transactional id.
+    #[prost(string, tag = "2")]
+    pub id: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AbortKafkaTransactionResponse {
+    /// False if the id had no undecided transaction.
+    #[prost(bool, tag = "1")]
+    pub aborted: bool,
+}
 /// Generated client implementations.
 pub mod kafka_client {
     #![allow(
@@ -9319,6 +9364,56 @@ pub mod kafka_client {
                 .insert(GrpcMethod::new("quorate.v1.Kafka", "ListOffsets"));
             self.inner.unary(req, path, codec).await
         }
+        /// Lists the open transactions for whose ids the caller has a grant.
+        pub async fn list_transactions(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListKafkaTransactionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListKafkaTransactionsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Kafka/ListTransactions",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.Kafka", "ListTransactions"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Aborts an open transaction, as its timeout would.
+        pub async fn abort_transaction(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AbortKafkaTransactionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AbortKafkaTransactionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Kafka/AbortTransaction",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.Kafka", "AbortTransaction"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -9342,6 +9437,22 @@ pub mod kafka_server {
             request: tonic::Request<super::ListKafkaOffsetsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ListKafkaOffsetsResponse>,
+            tonic::Status,
+        >;
+        /// Lists the open transactions for whose ids the caller has a grant.
+        async fn list_transactions(
+            &self,
+            request: tonic::Request<super::ListKafkaTransactionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListKafkaTransactionsResponse>,
+            tonic::Status,
+        >;
+        /// Aborts an open transaction, as its timeout would.
+        async fn abort_transaction(
+            &self,
+            request: tonic::Request<super::AbortKafkaTransactionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AbortKafkaTransactionResponse>,
             tonic::Status,
         >;
     }
@@ -9452,6 +9563,96 @@ pub mod kafka_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListOffsetsSvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Kafka/ListTransactions" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListTransactionsSvc<T: Kafka>(pub Arc<T>);
+                    impl<
+                        T: Kafka,
+                    > tonic::server::UnaryService<super::ListKafkaTransactionsRequest>
+                    for ListTransactionsSvc<T> {
+                        type Response = super::ListKafkaTransactionsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListKafkaTransactionsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Kafka>::list_transactions(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListTransactionsSvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Kafka/AbortTransaction" => {
+                    #[allow(non_camel_case_types)]
+                    struct AbortTransactionSvc<T: Kafka>(pub Arc<T>);
+                    impl<
+                        T: Kafka,
+                    > tonic::server::UnaryService<super::AbortKafkaTransactionRequest>
+                    for AbortTransactionSvc<T> {
+                        type Response = super::AbortKafkaTransactionResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AbortKafkaTransactionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Kafka>::abort_transaction(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AbortTransactionSvc(inner);
                         let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -44,6 +44,8 @@ impl Unary for crate::v1::PutScheduleRequest { const PATH: &str = "/quorate.v1.S
 impl Unary for crate::v1::DeleteScheduleRequest { const PATH: &str = "/quorate.v1.Schedules/Delete"; type Answer = crate::v1::DeleteScheduleResponse; }
 impl Unary for crate::v1::ListSchedulesRequest { const PATH: &str = "/quorate.v1.Schedules/List"; type Answer = crate::v1::ListSchedulesResponse; }
 impl Unary for crate::v1::ListKafkaOffsetsRequest { const PATH: &str = "/quorate.v1.Kafka/ListOffsets"; type Answer = crate::v1::ListKafkaOffsetsResponse; }
+impl Unary for crate::v1::ListKafkaTransactionsRequest { const PATH: &str = "/quorate.v1.Kafka/ListTransactions"; type Answer = crate::v1::ListKafkaTransactionsResponse; }
+impl Unary for crate::v1::AbortKafkaTransactionRequest { const PATH: &str = "/quorate.v1.Kafka/AbortTransaction"; type Answer = crate::v1::AbortKafkaTransactionResponse; }
 impl Unary for crate::v1::DeclareQueueRequest { const PATH: &str = "/quorate.v1.Topology/DeclareQueue"; type Answer = crate::v1::TopologyChanged; }
 impl Unary for crate::v1::GetDeclaredQueueRequest { const PATH: &str = "/quorate.v1.Topology/GetQueue"; type Answer = crate::v1::DeclaredQueue; }
 impl Unary for crate::v1::RenewQueueRequest { const PATH: &str = "/quorate.v1.Topology/RenewQueue"; type Answer = crate::v1::TopologyChanged; }

@@ -109,6 +109,8 @@ fn of_messages() -> Vec<Call> {
         ),
         ("Schedules.List", Permitted, Vec::new()),
         ("Kafka.ListOffsets", Permitted, Vec::new()),
+        ("Kafka.ListTransactions", Permitted, Vec::new()),
+        ("Kafka.AbortTransaction", Permitted, Vec::new()),
         (
             "Schedules.Put",
             Permitted,

@@ -420,8 +420,8 @@ fn every_json_command_has_a_pinned_schema() {
     pinned.extend(["export".into(), "import".into()]);
     // `user_chaos.rs` has this.
     pinned.insert("chaos".into());
-    // `tests/kafka/protocol/test_lag.py` has this.
-    pinned.insert("groups".into());
+    // `tests/kafka/protocol` has these.
+    pinned.extend(["groups".into(), "transactions".into()]);
     assert_eq!(found, pinned);
 }
 

@@ -12,7 +12,7 @@ mod subscription;
 pub use cluster::{
     Act, Diagnosis, DiskState, Member, MemberVersions, Members, ReplicaStatus, Role, Survivor, Versions,
 };
-pub use kafka::KafkaOffset;
+pub use kafka::{KafkaOffset, KafkaTransaction};
 pub use message::{MessageEvent, MessageFailure, MessageState, Peeked, PeekedMessage};
 pub use producer::ProducerSession;
 pub use queue::{CreatedQueue, QueueCheck, QueueDetails, QueueInfo, QueueStat, StatDetails};

@@ -1,5 +1,6 @@
 //! Queue administration and inspection.
 
+mod kafka;
 mod partitions;
 
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -9,8 +10,8 @@ use quorate_proto::v1;
 use quorate_terms::limits::PAGE_MAX;
 
 use crate::answers::{
-    CreatedQueue, KafkaOffset, MessageEvent, MessageState, Peeked, ProducerSession, QueueCheck, QueueDetails,
-    QueueInfo, QueueStat,
+    CreatedQueue, MessageEvent, MessageState, Peeked, ProducerSession, QueueCheck, QueueDetails, QueueInfo,
+    QueueStat,
 };
 use crate::calls::Caller;
 use crate::error::{Error, Reason};
@@ -364,17 +365,6 @@ impl Queues {
     /// messages from `start`; 0 means no limit. With `follow`, waits for new messages at the end.
     pub fn read(&self, queue: &str, start: Start, count: u64, follow: bool) -> Reader {
         Reader::new(self.calls.clone(), queue, start, count, follow)
-    }
-
-    /// Lists what Kafka consumer groups have committed, or one of them, sorted by group, topic and partition.
-    /// The flag says that the list was cut off at 20,000.
-    ///
-    /// # Errors
-    /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`; [`Error::NoLeader`].
-    pub async fn kafka_offsets(&self, group: Option<&str>) -> Result<(Vec<KafkaOffset>, bool), Error> {
-        let (namespace, group) = (self.calls.namespace(), group.unwrap_or_default().into());
-        let found = self.calls.read(v1::ListKafkaOffsetsRequest { namespace, group }).await?;
-        Ok((found.offsets.into_iter().map(KafkaOffset::from_wire).collect(), found.more))
     }
 
     /// Lists the namespace's producer sessions, sorted by name. Each partition has its own; an unbound client

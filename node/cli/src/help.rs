@@ -31,6 +31,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
             "consumers",
             "producers",
             "groups",
+            "transactions",
             "namespace",
             "export",
             "import",

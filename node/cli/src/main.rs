@@ -76,6 +76,7 @@ mod tls;
 mod token;
 mod trace;
 mod transact;
+mod transactions;
 mod units;
 mod user;
 mod wait_notice;
@@ -179,6 +180,8 @@ Examples:
     Producers(producers::Args),
     /// List the offsets and lag of Kafka consumer groups.
     Groups(groups::Args),
+    /// List or abort the open transactions of Kafka producers.
+    Transactions(transactions::Args),
     /// List, redrive, discard or move parked (dead-lettered) messages.
     #[command(
         subcommand,
@@ -437,6 +440,7 @@ async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Explain(args) => explain::run(args).await,
         Cmd::Consumers(args) => consumers::run(args).await,
         Cmd::Producers(args) => producers::run(args).await,
+        Cmd::Transactions(args) => transactions::run(args).await,
         Cmd::Groups(args) => groups::run(args).await,
         Cmd::Parked(subcommand) => parked::run(subcommand).await,
         Cmd::Message(subcommand) => message::run(subcommand).await,

@@ -205,6 +205,7 @@ async fn update(args: &Put, partitions: Option<u32>) -> Result<(), Failure> {
             format!("namespace {:?} has {has} partitions, and their number cannot be lowered", args.name);
         return Err(Failure::new(what, "omit --partitions"));
     }
+    check_spread(args, &partition_shards, partitions)?;
     namespaces.update(&args.name, args.over(now.quotas), Some(now.revision)).await?;
     args.set_key_quotas(&namespaces).await?;
     if let Some(partitions) = partitions {
@@ -212,6 +213,30 @@ async fn update(args: &Put, partitions: Option<u32>) -> Result<(), Failure> {
         partition::adding(&client, add).await?;
     }
     done(&args.name, "updated", args.options.output)
+}
+
+/// Refuses a request to spread partitions that are all in one shard already.
+fn check_spread(args: &Put, shards: &[u32], partitions: Option<u32>) -> Result<(), Failure> {
+    let Some(wanted) = args.shards.zip(partitions).map(|(shards, count)| shards.min(count) as usize) else {
+        return Ok(());
+    };
+    let placed = &shards[..wanted.min(shards.len())];
+    let distinct = BTreeSet::from_iter(placed).len();
+    let what = format!(
+        "the first {} partitions of {:?} are in {distinct} shard(s), and a partition never changes its shard",
+        placed.len(),
+        args.name
+    );
+    if distinct == 1 && wanted > 1 && placed.len() == wanted {
+        return Err(Failure::new(
+            what,
+            "create another namespace with --partitions and --shards, before its queues and topics",
+        ));
+    }
+    if distinct < placed.len() {
+        warn(&what);
+    }
+    Ok(())
 }
 
 fn show(namespaces: &[NamespaceDetails], format: Format) -> Result<(), Failure> {

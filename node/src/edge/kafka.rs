@@ -26,6 +26,8 @@ pub struct KafkaConnection {
     pub io: BoxedIo,
     /// The user that its certificate names.
     pub user: Option<String>,
+    /// The address of the client, if it is known.
+    pub ip: Option<std::net::IpAddr>,
     /// Its place among the node's connections.
     pub seat: Seat,
 }
@@ -55,6 +57,11 @@ impl KafkaPort {
     pub async fn accept(&mut self) -> KafkaConnection {
         let io = listen::accept(&mut self.listener, &self.slots, GREETING_BYTES).await;
         let Connection { slot, user, .. } = io.connect_info();
-        KafkaConnection { io: Box::new(io), user: user.map(|name| name.to_string()), seat: Seat(slot) }
+        KafkaConnection {
+            ip: io.peer_ip(),
+            io: Box::new(io),
+            user: user.map(|name| name.to_string()),
+            seat: Seat(slot),
+        }
     }
 }

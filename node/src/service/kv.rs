@@ -127,7 +127,7 @@ impl Service {
         let shard = self.shard(context)?.clone();
         let deadline = tokio::time::Instant::now() + Duration::from_millis(wait_ms);
         let keys = [key];
-        let watch = shard.hub.watch(&keys[0]).ok_or(Overload::Watches)?;
+        let watch = shard.hub.watch(context.owner(), &keys[0]).ok_or(Overload::Watches)?;
         loop {
             // Before it looks: a change after the look is not missed.
             let changed = watch.changed();

@@ -210,7 +210,7 @@ impl Service {
     /// What a node needs to take requests, and whether it has it. A node that is drained counts as unready:
     /// it is about to be taken down. One shard with a leader is enough, so that the outage of another does
     /// not take every node out of a load balancer.
-    pub fn readiness(&self) -> [(&'static str, bool); 6] {
+    pub fn readiness(&self) -> [(&'static str, bool); 7] {
         let (directory, all) = (&self.0.directory, self.all_served());
         let is_confirmed = directory.is_data_node() && directory.is_confirmed_within(CONFIRMED_WITHIN);
         let any = |holds: fn(&Shard) -> bool| all.iter().any(|served| holds(&served.shard));
@@ -222,6 +222,7 @@ impl Service {
             ("in_touch", is_confirmed || any(|shard| shard.replica.is_in_touch())),
             ("not_drained", self.is_member() && !is_drained),
             ("serving", !self.is_stopping()),
+            ("delivering", !self.0.send_budget.is_stuck()),
         ]
     }
 

@@ -43,17 +43,17 @@ struct Used {
 
 impl Used {
     /// Uses so much, or says how long it takes until that is possible.
-    fn take(&mut self, amount: u64, now: Instant) -> Result<(), Duration> {
+    fn take(&mut self, amount: u64, now: Instant, debt_max: Duration) -> Result<Duration, Duration> {
         if self.per_second == 0 {
-            return Ok(());
+            return Ok(Duration::ZERO);
         }
         let until = self.until.max(now.checked_sub(BURST).unwrap_or(now));
-        if until > now {
+        if until > now + debt_max {
             return Err(until - now);
         }
         let takes_us = u128::from(amount) * 1_000_000 / u128::from(self.per_second);
         self.until = until + Duration::from_micros(u64::try_from(takes_us).unwrap_or(u64::MAX));
-        Ok(())
+        Ok(self.until.saturating_duration_since(now))
     }
 }
 
@@ -63,6 +63,17 @@ fn take(
     amount: u64,
     per_second: impl FnOnce() -> Option<u64>,
 ) -> Result<(), Duration> {
+    borrow(all, whose, amount, per_second, Duration::ZERO).map(drop)
+}
+
+/// Takes the amount unless the debt exceeds `debt_max` already. Either way, it returns the debt.
+fn borrow(
+    all: &Mutex<BTreeMap<String, Used>>,
+    whose: &str,
+    amount: u64,
+    per_second: impl FnOnce() -> Option<u64>,
+    debt_max: Duration,
+) -> Result<Duration, Duration> {
     let now = Instant::now();
     let mut all = all.lock();
     let used = match all.get_mut(whose) {
@@ -80,7 +91,7 @@ fn take(
         used.looked_at = now;
         used.per_second = per_second().unwrap_or(used.per_second);
     }
-    used.take(amount, now)
+    used.take(amount, now, debt_max)
 }
 
 impl RateLimiter {
@@ -105,6 +116,20 @@ impl RateLimiter {
         quota: impl FnOnce() -> Option<u64>,
     ) -> Result<(), Duration> {
         take(&self.namespaces, namespace, messages, quota)
+    }
+
+    /// The same for a publisher that pauses afterwards. Returns for how long.
+    ///
+    /// # Errors
+    /// The pause for earlier messages, if it exceeds `pause_max`.
+    pub fn publish_ahead(
+        &self,
+        namespace: &str,
+        messages: u64,
+        quota: impl FnOnce() -> Option<u64>,
+        pause_max: Duration,
+    ) -> Result<Duration, Duration> {
+        borrow(&self.namespaces, namespace, messages, quota, pause_max)
     }
 
     /// Uses a request of a user.

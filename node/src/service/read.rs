@@ -137,7 +137,11 @@ impl Reader {
 
     /// Returns when the queue has a message at `position`, or another queue has its name.
     async fn wait_for(&self, queue: u64, position: u64) -> Result<(), QueryError> {
-        let watch = self.shard.hub.watch_queue(queue).ok_or(Overload::Watches)?;
+        let watch = self
+            .shard
+            .hub
+            .watch_queue(quorate_terms::partitions::split(&self.namespace).0, queue)
+            .ok_or(Overload::Watches)?;
         tokio::time::sleep(LOOK_INTERVAL).await;
         loop {
             let changed = watch.changed(); // before the read, so that no change is missed
@@ -162,7 +166,7 @@ impl Reader {
             let bytes = bytes(&page);
             Ok((page, bytes))
         };
-        self.send_budget.make(&self.namespace, page).await
+        self.send_budget.make(quorate_terms::partitions::split(&self.namespace).0, page).await
     }
 }
 

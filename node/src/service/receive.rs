@@ -45,6 +45,8 @@ pub struct Receive {
     pub lease_ms: u64,
     /// The consumer's name in listings.
     pub name: String,
+    /// The caller has memory for the response. One that holds send budget must not wait for more.
+    pub has_memory: bool,
 }
 
 /// The result of a receive.
@@ -71,6 +73,7 @@ struct Call {
     /// Queue and subscription.
     source: (String, String),
     encode: Encode,
+    has_memory: bool,
 }
 
 impl Service {
@@ -118,7 +121,15 @@ impl Service {
         self.0.streams.spawn(async move {
             match service.propose_with::<Attach>(&context, command, room).await {
                 Ok(attached) => {
-                    let call = Call { service, context, shard, attached, source, encode };
+                    let call = Call {
+                        service,
+                        context,
+                        shard,
+                        attached,
+                        source,
+                        encode,
+                        has_memory: wanted.has_memory,
+                    };
                     call.run(deadline, wanted.lease_ms, reply).await;
                 }
                 Err(e) => drop(reply.send(Err(e))),
@@ -174,8 +185,11 @@ impl Call {
             self.settle(&self.held()?, Outcome::Extend, lease_ms).await?;
         }
         let leases = self.held()?;
-        let ((mut received, mut bytes), permit) =
-            self.service.send_budget().make(self.context.owner(), || self.load(&leases)).await?;
+        let ((mut received, mut bytes), permit) = if self.has_memory {
+            (self.load(&leases)?.0, None)
+        } else {
+            self.service.send_budget().make(self.context.owner(), || self.load(&leases)).await?
+        };
         if settings.auto_ack {
             let refused = self.settle(&leases, Outcome::Ack, 0).await?;
             if !refused.is_empty() {

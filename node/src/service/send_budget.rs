@@ -6,6 +6,7 @@
 //! disconnected while others are waiting. Each namespace has a fair share: see [`quorate_budget`].
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,6 +24,8 @@ use super::error::Overload;
 
 /// For so long a client may take nothing while others wait for room.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Stalled clients are disconnected well before this.
+const STUCK_AFTER: Duration = Duration::from_secs(90);
 /// How often whoever waits looks for such clients.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// What is longer has a room of its own: a few long messages do not keep the short ones waiting.
@@ -45,6 +48,8 @@ struct Shared {
     /// When somebody last looked for clients that take nothing.
     looked_ms: AtomicU64,
     clients: Mutex<Clients>,
+    /// The last period in which responses have waited, and none of them got memory.
+    starved: Mutex<Option<Range<Instant>>>,
 }
 
 #[derive(Default)]
@@ -82,6 +87,7 @@ impl Default for SendBudget {
             began: Instant::now(),
             looked_ms: AtomicU64::new(0),
             clients: Mutex::default(),
+            starved: Mutex::default(),
         }))
     }
 }
@@ -108,10 +114,24 @@ impl SendBudget {
         loop {
             tokio::select! {
                 biased;
-                permit = &mut permit => return Permit::new(permit, bytes),
+                permit = &mut permit => {
+                    *self.0.starved.lock() = None;
+                    return Permit::new(permit, bytes);
+                }
                 () = tokio::time::sleep(LOOK_INTERVAL) => self.disconnect_idle(),
             }
+            let since = self.starved_since().unwrap_or_else(Instant::now);
+            *self.0.starved.lock() = Some(since..Instant::now());
         }
+    }
+
+    fn starved_since(&self) -> Option<Instant> {
+        self.0.starved.lock().as_ref().filter(|it| it.end.elapsed() < 5 * LOOK_INTERVAL).map(|it| it.start)
+    }
+
+    /// Whether the responses that wait for memory have stopped moving.
+    pub(super) fn is_stuck(&self) -> bool {
+        self.starved_since().is_some_and(|since| since.elapsed() > STUCK_AFTER)
     }
 
     /// Whether half of the room for what is short is taken.
@@ -266,6 +286,19 @@ mod tests {
         assert!(send_budget.try_acquire("bank", LONG).is_ok() && send_budget.try_acquire("bank", 1).is_ok());
         drop((long, short));
         assert!(send_budget.try_acquire("shop", usize::MAX).is_ok(), "whatever is longest has room");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn budget_is_stuck_while_no_waiting_response_gets_memory() {
+        let send_budget = SendBudget::default();
+        let held = all(&send_budget, LONG);
+        let mut next = std::pin::pin!(send_budget.room("shop", LONG));
+        for is_stuck in [false, false, false, true] {
+            assert!(waits(next.as_mut()).await);
+            assert_eq!(send_budget.is_stuck(), is_stuck);
+        }
+        drop(held);
+        assert!(!waits(next).await && !send_budget.is_stuck());
     }
 
     #[tokio::test(start_paused = true)]

@@ -41,6 +41,22 @@ impl Service {
         soon(|| self.use_messages(context, messages)).await
     }
 
+    /// Counts messages against the rate limit, and returns how long their publisher has to pause.
+    ///
+    /// # Errors
+    /// The pause for earlier messages exceeds `pause_max`, so these may not be published.
+    pub fn charge_publish(
+        &self,
+        context: &Context,
+        messages: u64,
+        pause_max: Duration,
+    ) -> Result<Duration, Overload> {
+        let quota = || Some(self.quotas(context)?.messages_per_second);
+        let charged =
+            self.0.rate_limiter.publish_ahead(context.stored_namespace(), messages, quota, pause_max);
+        charged.map_err(|_| Overload::NamespaceRate)
+    }
+
     /// On how many connections there may be producers and consumers of a namespace, and of a user.
     pub(super) fn connections_max(&self, context: &Context) -> (u64, u64) {
         let quota = self.quotas(context).map_or(0, |quotas| quotas.connections);

@@ -35,7 +35,9 @@ impl Service {
         }
         let (shard, deadline) =
             (self.shard(context)?.clone(), Instant::now() + Duration::from_millis(wait_ms));
-        let watch = (wait_ms > 0).then(|| shard.hub.watch_status(id).ok_or(Overload::Watches)).transpose()?;
+        let watch = (wait_ms > 0)
+            .then(|| shard.hub.watch_status(context.owner(), id).ok_or(Overload::Watches))
+            .transpose()?;
         let look = |state: &StateReader<'_>| {
             let namespace = context.namespace();
             if wait_ms > 0 && read::sub_options(state, namespace, source.0, source.1)?.keep_status_ms == 0 {

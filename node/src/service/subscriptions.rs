@@ -1,7 +1,9 @@
 //! Subscription management (create, update, seek, pause, list, delete), and redrive or discard of parked
 //! messages.
 
-use quorate_machine::command::{CreateSub, DeleteSub, Pause, Seek, SetSubOptions, Unpark, UpdateSub};
+use quorate_machine::command::{
+    CreateSub, DeleteSub, Pause, Permission, Seek, SetSubOptions, Subject, Unpark, UpdateSub,
+};
 use quorate_machine::read::{self, ConsumerInfo, Obstacle, SubInfo};
 use quorate_machine::reply::{SubCreated, Unparked};
 use quorate_storage::state::StateReader;
@@ -107,7 +109,20 @@ impl Service {
         let look = self.query(context, [Need::Any(queue)], |state| {
             read::explain(state, context.namespace(), queue, subscription)
         });
-        let ((obstacles, _), applied_index) = look.await?;
+        let ((mut obstacles, _), applied_index) = look.await?;
+        // A key is part of its message.
+        let may = |permission| context.permit(Need::To(permission, Subject::Queue(queue))).is_ok();
+        if !may(Permission::Peek) && !may(Permission::Consume) {
+            for obstacle in &mut obstacles {
+                if let Obstacle::Retrying { key, .. }
+                | Obstacle::Blocked { key, .. }
+                | Obstacle::KeyParked { key, .. }
+                | Obstacle::Held { key, .. } = obstacle
+                {
+                    key.clear();
+                }
+            }
+        }
         Ok((obstacles, applied_index))
     }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_machine::check_name;
 use quorate_machine::command::{ApiToken, Grant, Permission, PutUser, Resource, User, UserCopy};
-use quorate_machine::limits::{PAGE_MAX, PASSWORD_BYTES_MAX, TOKENS_MAX};
+use quorate_machine::limits::{GRANTS_MAX, PAGE_MAX, PASSWORD_BYTES_MAX, TOKENS_MAX};
 use quorate_machine::read::{self, UserInfo};
 use quorate_machine::reply::Refusal;
 use quorate_machine::versions::OWNERS;
@@ -55,6 +55,7 @@ impl Service {
                            `quorate cluster upgrade finalize`";
             return Err(Refusal::Invalid { field: "name", problem: problem.into() }.into());
         }
+        check_size(&change)?;
         let mut user = User { password: self.password(&name, change.password).await?, ..User::default() };
         change.grant.into_iter().for_each(|one| grant(&mut user.grants, one));
         user.tokens.extend(token.map(|(name, hash)| ApiToken { name, hash, expires_ms: 0 }));
@@ -73,6 +74,7 @@ impl Service {
         name: &str,
         change: Change,
     ) -> Result<(), CommandError> {
+        check_size(&change)?;
         let Change { password, grant: more, revoke: less } = change;
         let is_own = more.is_empty() && less.is_empty();
         context.permit(if is_own { Need::Self_(name) } else { Need::Admin })?;
@@ -300,6 +302,12 @@ impl Service {
 
 fn is_for_the_same(a: &Grant, b: &Grant) -> bool {
     (&a.namespace, a.resource, &a.pattern) == (&b.namespace, b.resource, &b.pattern)
+}
+
+/// Merging is quadratic. A caller may still give each permission of a grant separately.
+fn check_size(change: &Change) -> Result<(), Refusal> {
+    let count: usize = change.grant.iter().chain(&change.revoke).map(|it| it.permissions.len().max(1)).sum();
+    Refusal::unless_at_most("grants", count, 16 * GRANTS_MAX, "permissions in one change")
 }
 
 /// Adds permissions to what there is for the same.

@@ -31,6 +31,11 @@ impl<T> Accepted<T> {
         self.stream.get_ref().1.peer_certificates().is_some()
     }
 
+    /// The connection below TLS.
+    pub fn transport(&self) -> &T {
+        &self.stream.get_ref().0.io
+    }
+
     /// The user that the other side's certificate names, if it does.
     pub fn user(&self) -> Option<&str> {
         self.user.as_deref()

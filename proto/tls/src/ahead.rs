@@ -15,7 +15,7 @@ const AHEAD_BYTES: usize = 32 * 1024;
 
 /// A stream that is read in long pieces.
 pub struct Ahead<T> {
-    io: T,
+    pub(crate) io: T,
     buffer: BytesMut,
 }
 

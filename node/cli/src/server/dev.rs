@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_node::config::Invalid;
 use quorate_node::{Components, Config, Node, StartError};
@@ -22,6 +23,8 @@ use crate::{Failure, build_info};
 const PORTS_PER_NODE: u16 = 10;
 /// So many of them are used: for clients, peers and health.
 const PORTS_USED: usize = 3;
+
+const SPREAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 const DATA_DIR: &str = "./quorate-data";
 /// The nodes stop together, which these modules would report as failures of each other.
@@ -164,13 +167,8 @@ pub async fn run(args: Args) -> Result<(), Failure> {
         commit: build_info::COMMIT,
         ..Components::system()
     };
-    let (dir, _ephemeral) = if args.ephemeral {
-        let name = format!("quorate-dev-{}", quorate_raft::hex(&parts.random.id()));
-        let dir = std::env::temp_dir().join(name);
-        (dir.clone(), Some(Ephemeral(dir)))
-    } else {
-        (args.data_dir.clone(), None)
-    };
+    let (dir, _ephemeral) = data_dir(&args, &parts);
+    let is_new = !dir.join("n1").exists();
     let ports = ports(&args, &mut parts).await?;
     let mut configs = configs(&args, &ports, &dir);
     configs.iter_mut().for_each(|config| fit_descriptors(config, args.nodes.into()));
@@ -201,6 +199,9 @@ pub async fn run(args: Args) -> Result<(), Failure> {
             let scheme = if secured.is_some() { "https" } else { "http" };
             let endpoints: Vec<String> =
                 nodes.iter().map(|n| format!("{scheme}://{}", n.client_addr())).collect();
+            if is_new && args.kafka.is_some() {
+                spread_partitions(&nodes).await;
+            }
             let commands = match &secured {
                 Some(secured) => secured.open(&endpoints).await?.to_vec(),
                 None if args.host() == LOOPBACK => Vec::new(),
@@ -223,6 +224,38 @@ pub async fn run(args: Args) -> Result<(), Failure> {
     amqp.stop().await;
     futures::future::join_all(nodes.into_iter().map(Node::shutdown)).await;
     Ok(())
+}
+
+fn data_dir(args: &Args, parts: &Components) -> (PathBuf, Option<Ephemeral>) {
+    if args.ephemeral {
+        let name = format!("quorate-dev-{}", quorate_raft::hex(&parts.random.id()));
+        let dir = std::env::temp_dir().join(name);
+        (dir.clone(), Some(Ephemeral(dir)))
+    } else {
+        (args.data_dir.clone(), None)
+    }
+}
+
+/// Gives `default` a shard for each node, so that the partitions of a topic have different leaders.
+async fn spread_partitions(nodes: &[Node]) {
+    let count = nodes.len() as u32;
+    let spread = async {
+        // Only the leader can, once all nodes have joined.
+        for service in nodes.iter().map(Node::service).cycle() {
+            if let Ok(context) = service.admit_node(String::new())
+                && nodes.iter().all(|node| node.service().is_member())
+                && service.add_partitions(&context, "", count, count).await.is_ok_and(|it| it >= count)
+            {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    if tokio::time::timeout(SPREAD_TIMEOUT, Box::pin(spread)).await.is_err() {
+        warn(&format!(
+            "topics may have one leader; run `quorate namespace update default --partitions {count}`"
+        ));
+    }
 }
 
 fn add_gateways(args: &Args, configs: &mut [Config]) {

@@ -1,7 +1,7 @@
 //! Who sent a request, and how it is admitted to the node's service.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -15,10 +15,14 @@ use quorate_node::service::send_budget::Permit;
 use quorate_node::service::{Context, Service, Target};
 use quorate_terms::partitions::{PARTITIONS_MAX, bind};
 
+use crate::budget::Usage;
 use crate::fault::Fault;
 use crate::gateway::Shared;
+use crate::groups::matching::Matches;
 use crate::share;
 use crate::transactions::stalls::Announcement;
+
+const ADMISSION_STEPS: usize = 4;
 
 /// What a connection has established.
 #[derive(Clone, Default)]
@@ -28,13 +32,25 @@ pub(crate) struct Login {
     pub(crate) listener: usize,
 }
 
+/// What a connection keeps between its requests.
+#[derive(Default)]
+pub(crate) struct Peer {
+    /// The client's address, as Kafka shows it.
+    pub(crate) host: String,
+    pub(crate) share: share::Sessions,
+    pub(crate) matches: Mutex<Matches>,
+}
+
 /// One request of a connection.
 pub(crate) struct Caller {
     pub(crate) gateway: Arc<Shared>,
     pub(crate) login: Arc<Login>,
     pub(crate) version: i16,
     pub(crate) client_id: String,
-    pub(crate) sessions: Arc<share::Sessions>,
+    pub(crate) peer: Arc<Peer>,
+    /// Whose share of the budgets it uses.
+    pub(crate) owner: String,
+    pub(crate) usage: Mutex<Usage>,
     /// Held until the response is written.
     pub(crate) permits: Mutex<Vec<Permit>>,
     /// Passed on to the connection.
@@ -43,9 +59,10 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    pub(crate) fn new(gateway: Arc<Shared>, login: Arc<Login>, sessions: Arc<share::Sessions>) -> Self {
-        let (client_id, permits, announcement, closes) = Default::default();
-        Self { gateway, login, version: 0, client_id, sessions, permits, announcement, closes }
+    pub(crate) fn new(gateway: Arc<Shared>, login: Arc<Login>, peer: Arc<Peer>) -> Self {
+        let owner = login.namespace.clone();
+        let (client_id, usage, permits, announcement, closes) = Default::default();
+        Self { gateway, login, version: 0, client_id, peer, owner, usage, permits, announcement, closes }
     }
 
     pub(crate) fn service(&self) -> &Service {
@@ -68,14 +85,32 @@ impl Caller {
 
     /// For a request to the namespace's home. It may not have applied everything yet.
     pub(crate) async fn admit(&self) -> Result<Context, Fault> {
+        self.spend(ADMISSION_STEPS).await?;
         Ok(self.service().admit(&self.login.credentials, self.login.namespace.clone()).await?)
     }
 
     /// The same, with everything applied that was confirmed before.
     pub(crate) async fn home(&self) -> Result<Context, Fault> {
         let context = self.admit().await?;
-        self.service().catch_up(&context).await?;
+        self.catch_up(&context).await?;
         Ok(context)
+    }
+
+    /// Once is enough for all items of a request.
+    pub(crate) async fn catch_up(&self, home: &Context) -> Result<(), Fault> {
+        if self.usage.lock().current_shard != Some(home.shard()) {
+            self.service().catch_up(home).await?;
+            self.usage.lock().current_shard = Some(home.shard());
+        }
+        Ok(())
+    }
+
+    /// The node's own access to its replica of a partition, which may lag. It checks no permission.
+    pub(crate) fn replica(&self, partition: i32) -> Result<Context, Fault> {
+        let partition = u32::try_from(partition).ok().filter(|it| *it < PARTITIONS_MAX);
+        Ok(self
+            .service()
+            .admit_node(bind(&self.login.namespace, partition.ok_or(Code::UnknownTopicOrPartition)?))?)
     }
 
     pub(crate) fn home_shard(&self) -> u32 {
@@ -84,7 +119,13 @@ impl Caller {
 
     /// Admits the partitions of a request. With `catches_up`, reads in them are linearizable.
     pub(crate) fn partitions(&self, catches_up: bool) -> Partitions<'_> {
-        Partitions { caller: self, catches_up, shards: BTreeMap::new() }
+        Partitions {
+            caller: self,
+            catches_up,
+            shards: BTreeMap::new(),
+            current: BTreeSet::new(),
+            found: BTreeSet::new(),
+        }
     }
 }
 
@@ -93,11 +134,30 @@ pub(crate) struct Partitions<'a> {
     caller: &'a Caller,
     catches_up: bool,
     shards: BTreeMap<u32, Result<Context, Fault>>,
+    /// The shards that have caught up because a topic was missing.
+    current: BTreeSet<u32>,
+    /// By queue id and partition.
+    found: BTreeSet<(u64, i32)>,
 }
 
 impl Partitions<'_> {
+    /// [`Self::find`] for costly work, which a request may not repeat.
+    pub(crate) async fn find_once(
+        &mut self,
+        topic: &str,
+        partition: i32,
+    ) -> Result<(Context, LogInfo), Fault> {
+        let (context, log) = self.find(topic, partition).await?;
+        if self.found.insert((log.queue, partition)) {
+            Ok((context, log))
+        } else {
+            Err(Code::InvalidRequest.into())
+        }
+    }
+
     /// A partition of a topic that this node leads.
     pub(crate) async fn find(&mut self, topic: &str, partition: i32) -> Result<(Context, LogInfo), Fault> {
+        self.caller.spend(1).await?;
         let (service, Login { namespace, credentials, .. }) = (self.caller.service(), &*self.caller.login);
         let partition =
             u32::try_from(partition).ok().filter(|it| *it < PARTITIONS_MAX && crate::topics::is_name(topic));
@@ -119,12 +179,18 @@ impl Partitions<'_> {
         let context = admitted.as_ref().map_err(Clone::clone)?;
         let context = service.in_partition(context, partition).ok_or(Code::NotLeaderOrFollower)?;
         let mut found = service.log(&context, topic);
-        if found.is_err() && !self.catches_up {
+        if found.is_err() && !self.catches_up && !self.current.contains(&context.shard()) {
             service.catch_up(&context).await?;
+            self.current.insert(context.shard());
             found = service.log(&context, topic);
         }
         Ok((context, found?))
     }
+}
+
+/// Checks that the caller has some grant on a topic.
+pub(crate) fn permit_any(context: &Context, topic: &str) -> Result<(), Fault> {
+    Ok(context.principal().permit(context.namespace(), Need::Any(topic))?)
 }
 
 /// Checks a permission on a topic.

@@ -7,6 +7,8 @@ use quorate_node::service::describe::Describe;
 use quorate_node::service::error::{AdmitError, CommandError, QueryError, Unavailable};
 use quorate_node::service::reason::Reason;
 
+const MESSAGE_BYTES_MAX: usize = 512;
+
 /// An error for a client.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Fault {
@@ -92,7 +94,8 @@ impl Fault {
             Reason::PreconditionFailed | Reason::RevisionChanged => Code::InvalidUpdateVersion,
             _ => Code::InvalidRequest,
         };
-        Self::new(code, told.message)
+        // It may quote a name, which a response could repeat for each partition.
+        Self::new(code, &told.message[..told.message.floor_char_boundary(MESSAGE_BYTES_MAX)])
     }
 }
 

@@ -9,7 +9,7 @@ use quorate_node::service::logs::Gateway as Callable;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::cluster::brokers::{self, Brokers};
-use crate::limits::REQUEST_BUDGET_BYTES;
+use crate::limits::{REQUEST_BUDGET_BYTES, RESPONSE_BUDGET_BYTES, WAITING_BUDGET_BYTES};
 use crate::{connection, groups, topics, transactions};
 
 /// The gateway's settings.
@@ -41,9 +41,11 @@ pub(crate) struct Shared {
     /// The advertised address of each listener.
     pub(crate) listeners: Vec<String>,
     pub(crate) requests: Budget,
-    /// The threads that may decompress at once.
-    pub(crate) decompressors: Budget,
-    pub(crate) deleted: topics::admin::Deleted,
+    pub(crate) waiting: Budget,
+    pub(crate) responses: Budget,
+    /// The threads that may decompress, or match a pattern, at once.
+    pub(crate) threads: Budget,
+    pub(crate) withheld: topics::withheld::Withheld,
     pub(crate) brokers: Brokers,
     pub(crate) topics: topics::Known,
     pub(crate) groups: groups::Loaded,
@@ -64,8 +66,10 @@ impl Gateway {
             config,
             listeners: ports.iter().map(|port| port.advertised.clone()).collect(),
             requests: Budget::new(REQUEST_BUDGET_BYTES),
-            decompressors: Budget::new(tokio::runtime::Handle::current().metrics().num_workers().max(2)),
-            deleted: Default::default(),
+            waiting: Budget::new(WAITING_BUDGET_BYTES),
+            responses: Budget::new(RESPONSE_BUDGET_BYTES),
+            threads: Budget::new(tokio::runtime::Handle::current().metrics().num_workers().max(2)),
+            withheld: Default::default(),
             brokers: brokers::Brokers::default(),
             topics: topics::Known::default(),
             groups: groups::Loaded::default(),

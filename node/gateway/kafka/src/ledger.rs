@@ -37,7 +37,7 @@ pub(crate) fn prefix(kind: &str) -> String {
 }
 
 /// Calls `each` for every key with a prefix. Returns how often the shard has lost data.
-pub(crate) fn scan(
+pub(crate) async fn scan(
     service: &Service,
     context: &Context,
     prefix: &str,
@@ -51,11 +51,12 @@ pub(crate) fn scan(
         if !page.has_more {
             return Ok(page.data_loss_epoch);
         }
+        tokio::task::yield_now().await;
     }
 }
 
 /// Calls `each` for every state under a prefix. One that changes while its parts are read may be skipped.
-pub(crate) fn states<T: prost::Message + Default>(
+pub(crate) async fn states<T: prost::Message + Default>(
     service: &Service,
     context: &Context,
     prefix: &str,
@@ -76,17 +77,18 @@ pub(crate) fn states<T: prost::Message + Default>(
             each(place.clone(), state);
         }
     })
+    .await
 }
 
 /// One state, which is empty if there is none, and how often the shard has lost data.
-pub(crate) fn load<T: prost::Message + Default>(
+pub(crate) async fn load<T: prost::Message + Default>(
     service: &Service,
     context: &Context,
     (kind, name): (&str, &str),
 ) -> Result<(Place, T, u64), Fault> {
     let own = format!("{}{}/", prefix(kind), hashed(name));
     let mut found = (Place { prefix: own.clone(), ..Place::default() }, T::default());
-    let data_loss_epoch = states(service, context, &own, |place, state| found = (place, state))?;
+    let data_loss_epoch = states(service, context, &own, |place, state| found = (place, state)).await?;
     Ok((found.0, found.1, data_loss_epoch))
 }
 

@@ -15,6 +15,7 @@ macro_rules! build {
     (@value $field:ident $value:expr) => { $value };
 }
 
+mod budget;
 mod caller;
 mod cluster;
 mod connection;
@@ -24,6 +25,7 @@ mod groups;
 mod ledger;
 pub mod limits;
 mod log;
+mod operations;
 mod share;
 mod topics;
 mod transactions;

@@ -12,6 +12,20 @@ pub const DECODED_FACTOR: usize = 64;
 pub const SMALL_BYTES_MAX: usize = 64 << 10;
 /// The requests that a node is reading or handling, with a fair share for each namespace.
 pub const REQUEST_BUDGET_BYTES: usize = 256 << 20;
+/// The same for requests that wait for records or for their group.
+pub const WAITING_BUDGET_BYTES: usize = 512 << 20;
+/// The same for responses, except those of the send budget.
+pub const RESPONSE_BUDGET_BYTES: usize = 256 << 20;
+/// What one request may take of that.
+pub const RESPONSE_BYTES_MAX: usize = 128 << 20;
+/// The memory for a partition, a setting or a similar item of a response.
+pub const ITEM_BYTES: usize = 256;
+/// The work of one request. A step is about as much as looking up a partition.
+pub const REQUEST_STEPS_MAX: usize = 65_536;
+/// A request begins no step after this time.
+pub const REQUEST_TIME_MAX: Duration = Duration::from_secs(60);
+/// A throttled connection pauses no longer, which is well within the clients' request timeouts.
+pub const THROTTLE_MAX: Duration = Duration::from_secs(10);
 /// The rest of a request has to arrive, and a response has to be taken, within this time.
 pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Produce requests of a connection that wait for their responses.

@@ -76,6 +76,12 @@ impl Guarded {
         Ok(*self.peeked.insert(byte))
     }
 
+    /// The client's address, if the transport is TCP.
+    pub(in crate::edge) fn peer_ip(&self) -> Option<std::net::IpAddr> {
+        let any: &dyn Any = &**self.tls().map_or(&self.io, Accepted::transport);
+        Some(any.downcast_ref::<tokio::net::TcpStream>()?.peer_addr().ok()?.ip())
+    }
+
     pub(in crate::edge) fn is_encrypted(&self) -> bool {
         self.tls().is_some()
     }

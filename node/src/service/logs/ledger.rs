@@ -3,9 +3,10 @@
 //! The gateway checks the grants for groups and transactional ids itself. A write names the versions that it
 //! depends on, so the state machine refuses that of a replaced coordinator or an earlier generation.
 
-use quorate_machine::command::{Condition, Put, Require, RequireVersion, Transact};
+use quorate_machine::command::{Condition, Put, QuotaUse, Require, RequireVersion, Transact};
 use quorate_machine::limits::PAGE_MAX;
 use quorate_machine::read::{self, KvEntry};
+use quorate_machine::versions::JOINS;
 use quorate_simpoint::{Bug, planted};
 use quorate_storage::state::StateReader;
 
@@ -35,6 +36,8 @@ pub struct LedgerWrite {
     pub is_decision: bool,
     /// It adds state, so it needs disk space.
     pub needs_space: bool,
+    /// Before format version 7, the quotas apply in any case.
+    pub quota_use: QuotaUse,
 }
 
 impl Service {
@@ -49,12 +52,21 @@ impl Service {
         })
     }
 
+    /// One key, likewise.
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub fn ledger_entry(&self, context: &Context, key: &str) -> Result<Option<KvEntry>, QueryError> {
+        let (first, _) = self.look(context, |state| read::kv_keys(state, context.namespace(), key, "", 1))?;
+        Ok(first.into_iter().find(|entry| entry.key == key))
+    }
+
     /// Writes keys. Returns the new version of the first.
     ///
     /// # Errors
     /// See [`CommandError`]. Another version is `PreconditionFailed`.
     pub async fn write_ledger(&self, context: &Context, write: LedgerWrite) -> Result<u64, CommandError> {
-        let (served, LedgerWrite { requires, puts: put, is_decision, needs_space }) =
+        let (served, LedgerWrite { requires, puts: put, is_decision, needs_space, quota_use }) =
             (context.served()?, write);
         if needs_space {
             self.check_room(&served.shard)?;
@@ -62,11 +74,15 @@ impl Service {
         let require =
             |(key, version)| Require { condition: Some(Condition::Version(RequireVersion { key, version })) };
         let (namespace, require) = (context.namespace().into(), requires.into_iter().map(require).collect());
+        let quota_use = if served.shard.replica.written_version() >= JOINS { quota_use.into() } else { 0 };
         let pending = {
             let is_gated = is_decision && !planted(Bug::DecisionDuringBackup);
             let _open = if is_gated { Some(served.relays.gate.read().await) } else { None };
-            self.submit(&context.vouched(false), Transact { namespace, require, put, ..Transact::default() })
-                .await?
+            self.submit(
+                &context.vouched(false),
+                Transact { namespace, require, put, quota_use, ..Transact::default() },
+            )
+            .await?
         };
         Ok(reply::<Transact>(&served.shard, pending.answer().await)?.versions.first().copied().unwrap_or(0))
     }

@@ -7,24 +7,25 @@ mod peers;
 
 use futures::future::{BoxFuture, join_all};
 use quorate_machine::command::{
-    Append, CreateLog, CreateSub, DeleteSub, LogSettings, Mark, Permission, TrimLog, UpdateLog,
+    Append, CreateLog, CreateSub, DeleteSub, LogSettings, Mark, Permission, Settings, TrimLog, UpdateLog,
 };
 use quorate_machine::read::{self, AppenderInfo, LogInfo, ReadError, Records, Wanted};
 use quorate_machine::reply::{Appended, Refusal};
+use quorate_machine::versions::JOINS;
 use quorate_storage::state::StateReader;
 use quorate_terms::partitions::bind;
 
 use super::access::credentials::Credentials;
 use super::access::{Need, Subject};
 use super::describe::Describe as _;
-use super::error::{AdmitError, CommandError, Overload, QueryError, Unavailable};
+use super::error::{AdmitError, CommandError, QueryError, Unavailable};
 use super::send_budget::Permit;
 use super::{Context, Service, Target, check, reply};
 use crate::shards::proposal::Urgency;
 
 pub use crate::shards::delivery::Watch;
 pub use ledger::{LedgerPage, LedgerWrite};
-pub use peers::{Gateway, GatewayNode, GroupOffset};
+pub use peers::{Gateway, GatewayNode, GroupOffset, OpenTransaction};
 
 impl Service {
     /// Admits a request to a namespace that any node answers, whether or not it has the namespace's shard.
@@ -80,17 +81,19 @@ impl Service {
     ///
     /// # Errors
     /// See [`QueryError`].
-    pub fn logs(&self, context: &Context) -> Result<Vec<LogInfo>, QueryError> {
-        let (mut all, mut more) = (Vec::<LogInfo>::new(), true);
-        while more {
-            let after = all.last().map_or("", |last| &last.name);
-            let (page, goes_on) =
-                self.look(context, |state| read::logs(state, context.namespace(), after))?;
-            all.extend(page);
-            more = goes_on;
+    pub async fn logs(&self, context: &Context) -> Result<Vec<LogInfo>, QueryError> {
+        let mut all = Vec::new();
+        let mut after = String::new();
+        loop {
+            let (page, has_more) =
+                self.look(context, |state| read::logs(state, context.namespace(), &after))?;
+            after = page.last().map(|last| last.name.clone()).unwrap_or_default();
+            all.extend(page.into_iter().filter(|log| context.permit(Need::Any(&log.name)).is_ok()));
+            if !has_more {
+                return Ok(all);
+            }
+            tokio::task::yield_now().await;
         }
-        all.retain(|log| context.permit(Need::Any(&log.name)).is_ok());
-        Ok(all)
     }
 
     /// Records of a queue, likewise.
@@ -116,7 +119,7 @@ impl Service {
     ///
     /// # Errors
     /// See [`QueryError`].
-    pub fn appenders(
+    pub async fn appenders(
         &self,
         context: &Context,
         queue: &str,
@@ -132,6 +135,7 @@ impl Service {
                 return Ok(Some(all));
             }
             all.extend(page);
+            tokio::task::yield_now().await;
         }
         Ok(None)
     }
@@ -145,12 +149,43 @@ impl Service {
         self.look(context, |state| Ok(read::stat(state, context.namespace(), queue, subscription)?.ready))
     }
 
-    /// Signals the changes of a queue.
+    /// Signals the changes of a queue, unless too many callers of its namespace wait already.
+    pub fn watch_log(&self, context: &Context, log: &LogInfo) -> Option<Watch> {
+        self.shard(context).ok()?.hub.watch_queue(context.owner(), log.queue)
+    }
+
+    /// See [`read::log_bytes`].
     ///
     /// # Errors
-    /// Too many wait already.
-    pub fn watch_log(&self, context: &Context, log: &LogInfo) -> Result<Watch, QueryError> {
-        Ok(self.shard(context)?.hub.watch_queue(log.queue).ok_or(Overload::Watches)?)
+    /// See [`QueryError`].
+    pub fn log_bytes(&self, context: &Context, queue: &str) -> Result<u64, QueryError> {
+        context.permit(Need::Any(queue))?;
+        self.look(context, |state| read::log_bytes(state, context.namespace(), queue))
+    }
+
+    /// See [`read::sub_identity`].
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub fn sub_identity(
+        &self,
+        context: &Context,
+        queue: &str,
+        name: &str,
+    ) -> Result<(Settings, [u64; 2]), QueryError> {
+        context.permit(Need::Any(queue))?;
+        self.look(context, |state| read::sub_identity(state, context.namespace(), queue, name))
+    }
+
+    /// Returns when the context's credentials may no longer be valid.
+    pub async fn await_access_change(&self, context: &Context) {
+        // A data node knows the users from the catalogue.
+        let mut catalogue = self.0.directory.subscribe();
+        tokio::select! {
+            biased;
+            _ = self.access_changed(context) => {}
+            _ = catalogue.changed(), if context.served().is_err() => {}
+        }
     }
 
     /// Makes a response of a length, and again once the namespace's share of the send budget has room for it.
@@ -163,7 +198,8 @@ impl Service {
         made
     }
 
-    /// Takes a batch into the order of commands. The future has the result.
+    /// Takes a batch into the order of commands. The future has the result. The caller has to
+    /// [charge](Self::charge_publish) the rate limit.
     ///
     /// # Errors
     /// Nothing was stored, unless the future's error is [`CommandError::Unknown`].
@@ -180,12 +216,11 @@ impl Service {
             (batch.lengths, batch.messages) = quorate_machine::command::Publish::pack(&each);
         }
         let (served, count) = (context.served()?, batch.lengths.len() as u64);
+        batch.sent_bytes = batch.sent_bytes.filter(|_| served.shard.replica.written_version() >= JOINS);
         let command = check(context, Append { namespace: context.namespace().into(), ..batch }.into())?;
         let (shard, bytes) = (served.shard.clone(), command.bytes());
         self.check_room(&shard)?;
-        // The batch counts against the budget while it waits for the rate limit.
         let room = served.admission.room(context.owner(), bytes).await?;
-        self.let_publish(context, count).await?;
         let pending = shard.take(command, Urgency::AtOnce, room).await?;
         let (meters, since) = (self.meters(), tokio::time::Instant::now());
         Ok(Box::pin(async move {
@@ -308,7 +343,8 @@ impl Service {
     /// See [`CommandError`].
     pub async fn share_log(&self, context: &Context, create: CreateSub) -> Result<bool, CommandError> {
         context.permit(Need::To(Permission::Consume, Subject::Queue(&create.queue)))?;
-        let create = CreateSub { namespace: context.namespace().into(), ..create };
+        let is_share_group = self.shard(context)?.replica.written_version() >= JOINS;
+        let create = CreateSub { namespace: context.namespace().into(), is_share_group, ..create };
         match self.propose(&context.vouched(true), create).await {
             Err(CommandError::Refused(Refusal::SubscriptionExists(_))) => Ok(false),
             done => done.map(|sub| sub.created),

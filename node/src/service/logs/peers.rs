@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use quorate_machine::command::{Permission, Subject};
 use quorate_machine::read;
 
 use crate::cluster::directory::hosts;
 use crate::service::access::Need;
-use crate::service::error::QueryError;
+use crate::service::error::{CommandError, QueryError};
 use crate::service::{Context, FIRST, Service};
 use crate::shards::ShardId;
 
@@ -24,6 +25,31 @@ pub trait Gateway: Send + Sync {
         context: Context,
         group: String,
     ) -> BoxFuture<'static, Result<(Vec<GroupOffset>, bool), QueryError>>;
+
+    /// See [`Service::kafka_transactions`].
+    fn transactions(
+        self: Arc<Self>,
+        context: Context,
+    ) -> BoxFuture<'static, Result<(Vec<OpenTransaction>, bool), CommandError>>;
+
+    /// See [`Service::abort_kafka_transaction`].
+    fn abort(self: Arc<Self>, context: Context, id: String)
+    -> BoxFuture<'static, Result<bool, CommandError>>;
+}
+
+/// A Kafka transaction that is not complete.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct OpenTransaction {
+    /// Its transactional id.
+    pub id: String,
+    /// As Kafka names it.
+    pub state: String,
+    /// How long it has been open.
+    pub age_ms: u64,
+    /// The age at which it is aborted.
+    pub timeout_ms: u64,
+    /// The topics that it holds up.
+    pub topics: Vec<String>,
 }
 
 /// What a Kafka group has committed for a partition.
@@ -93,6 +119,39 @@ impl Service {
             Some(gateway) => gateway.offsets(context.clone(), group.into()).await,
             None => Ok((Vec::new(), false)),
         }
+    }
+
+    /// The open Kafka transactions that the caller may see, and whether there are more.
+    ///
+    /// # Errors
+    /// See [`CommandError`].
+    pub async fn kafka_transactions(
+        &self,
+        context: &Context,
+    ) -> Result<(Vec<OpenTransaction>, bool), CommandError> {
+        match self.current_gateway(context).await? {
+            Some(gateway) => gateway.transactions(context.clone()).await,
+            None => Ok((Vec::new(), false)),
+        }
+    }
+
+    /// Aborts the transaction of a transactional id as its timeout would. Returns whether one was open.
+    ///
+    /// # Errors
+    /// See [`CommandError`].
+    pub async fn abort_kafka_transaction(&self, context: &Context, id: String) -> Result<bool, CommandError> {
+        let key = format!("kafka/transaction/{id}");
+        let may = |permission| context.permit(Need::To(permission, Subject::Key(&key)));
+        may(Permission::Manage).or_else(|_| may(Permission::Publish))?;
+        match self.current_gateway(context).await? {
+            Some(gateway) => gateway.abort(context.clone(), id).await,
+            None => Ok(false),
+        }
+    }
+
+    async fn current_gateway(&self, context: &Context) -> Result<Option<Arc<dyn Gateway>>, QueryError> {
+        self.query(context, [Need::Something], |state| read::namespace(state, context.namespace())).await?;
+        Ok(self.0.gateway.read().as_ref().and_then(Weak::upgrade))
     }
 
     /// Calls the gateway of another node.

@@ -73,18 +73,18 @@ impl Known {
 
 impl Hub {
     /// Somebody waits for a key of the KV to change; `None` if too many do.
-    pub fn watch(&self, key: &str) -> Option<Watch> {
-        self.watches.add(quorate_machine::effect::key_hash(key))
+    pub fn watch(&self, owner: &str, key: &str) -> Option<Watch> {
+        self.watches.add(owner, quorate_machine::effect::key_hash(key))
     }
 
     /// The same for the status of a message with this id.
-    pub fn watch_status(&self, id: &str) -> Option<Watch> {
-        self.watches.add(quorate_machine::effect::id_hash(id))
+    pub fn watch_status(&self, owner: &str, id: &str) -> Option<Watch> {
+        self.watches.add(owner, quorate_machine::effect::id_hash(id))
     }
 
     /// The same for the queue with this id.
-    pub fn watch_queue(&self, queue: u64) -> Option<Watch> {
-        self.queue_watches.add(queue)
+    pub fn watch_queue(&self, owner: &str, queue: u64) -> Option<Watch> {
+        self.queue_watches.add(owner, queue)
     }
 
     /// A stream opened for the consumer. It gets every news from now on; the stream of an earlier generation

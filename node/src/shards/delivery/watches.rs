@@ -4,40 +4,38 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorate_budget::{Budget, Permit};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
-/// Most who may wait at one node.
-const WATCHES_MAX: usize = 65_536;
+/// The watches of a shard. Each namespace has a fair share, which is 65,536 if it is alone.
+const WATCHES_MAX: usize = 87_382;
 
 /// The waiters, by a key's hash or a queue's id. A collision only causes a spurious wake-up.
-#[derive(Default)]
 pub struct Watches {
-    by_key: Mutex<Waiting>,
+    by_key: Mutex<BTreeMap<u64, (Arc<Notify>, usize)>>,
+    budget: Budget,
 }
 
-#[derive(Default)]
-struct Waiting {
-    keys: BTreeMap<u64, (Arc<Notify>, usize)>,
-    count: usize,
+impl Default for Watches {
+    fn default() -> Self {
+        Self { by_key: Mutex::default(), budget: Budget::new(WATCHES_MAX) }
+    }
 }
 
 impl Watches {
-    /// Somebody waits for a key from now on; nobody if too many do.
-    pub fn add(self: &Arc<Self>, key: u64) -> Option<Watch> {
+    /// Watches a key from now on, unless the owner has used up its share.
+    pub fn add(self: &Arc<Self>, owner: &str, key: u64) -> Option<Watch> {
+        let permit = self.budget.share(owner).try_acquire(1)?;
         let mut waiting = self.by_key.lock();
-        if waiting.count >= WATCHES_MAX {
-            return None;
-        }
-        waiting.count += 1;
-        let (changed, watches) = waiting.keys.entry(key).or_default();
+        let (changed, watches) = waiting.entry(key).or_default();
         *watches += 1;
-        Some(Watch { changed: Arc::clone(changed), key, all: Arc::clone(self) })
+        Some(Watch { changed: Arc::clone(changed), key, all: Arc::clone(self), _permit: permit })
     }
 
     /// A key has changed.
     pub fn tell(&self, key: u64) {
-        if let Some((changed, _)) = self.by_key.lock().keys.get(&key) {
+        if let Some((changed, _)) = self.by_key.lock().get(&key) {
             changed.notify_waiters();
         }
     }
@@ -48,6 +46,7 @@ pub struct Watch {
     changed: Arc<Notify>,
     key: u64,
     all: Arc<Watches>,
+    _permit: Permit,
 }
 
 impl Watch {
@@ -60,11 +59,10 @@ impl Watch {
 impl Drop for Watch {
     fn drop(&mut self) {
         let mut waiting = self.all.by_key.lock();
-        waiting.count -= 1;
-        if let Some((_, watches)) = waiting.keys.get_mut(&self.key) {
+        if let Some((_, watches)) = waiting.get_mut(&self.key) {
             *watches -= 1;
             if *watches == 0 {
-                waiting.keys.remove(&self.key);
+                waiting.remove(&self.key);
             }
         }
     }
@@ -74,10 +72,18 @@ impl Drop for Watch {
 mod tests {
     use super::*;
 
+    #[test]
+    fn namespace_cannot_take_the_watches_of_another() {
+        let watches = Arc::new(Watches::default());
+        let taken = Vec::from_iter(std::iter::from_fn(|| watches.add("shop", 1)));
+        assert_eq!(taken.len(), 65_536);
+        assert!(watches.add("bank", 1).is_some());
+    }
+
     #[tokio::test]
     async fn watch_is_notified_of_changes_and_unregistered_on_drop() {
         let watches = Arc::new(Watches::default());
-        let (first, second) = (watches.add(1).unwrap(), watches.add(1).unwrap());
+        let (first, second) = (watches.add("shop", 1).unwrap(), watches.add("shop", 1).unwrap());
         let changed = first.changed();
         watches.tell(2);
         watches.tell(1);
@@ -85,7 +91,7 @@ mod tests {
         drop(first);
         let figures = || {
             let waiting = watches.by_key.lock();
-            (waiting.count, waiting.keys.len())
+            (watches.budget.used(), waiting.len())
         };
         assert_eq!(figures(), (1, 1));
         drop(second);

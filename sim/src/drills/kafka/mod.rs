@@ -166,7 +166,7 @@ fn start_compaction(stage: &mut Stage) -> Outcome {
         let config = |(name, value): (&'static str, &'static str)| {
             AlterableConfig::default().with_name(name.into()).with_value(Some(value.into()))
         };
-        let configs = [("cleanup.policy", "compact"), ("min.compaction.lag.ms", "0")].map(config);
+        let configs = [("cleanup.policy", "compact"), ("max.compaction.lag.ms", "1")].map(config);
         let one =
             AlterConfigsResource::default().with_resource_type(2).with_resource_name(COMPACTED.0.into());
         let request = AlterConfigsRequest::default().with_resources(vec![one.with_configs(configs.into())]);

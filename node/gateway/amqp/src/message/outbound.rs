@@ -8,8 +8,14 @@ use quorate_client::{Delivery, Meta};
 use quorate_terms::routing::{DEATH_HEADER, Death, EXCHANGE_HEADER, MORE_HEADERS_HEADER, ROUTING_KEY_HEADER};
 
 use super::{MIRRORED, PROPERTIES_HEADER};
+use crate::limits::FRAME_BYTES_MAX;
 use crate::wire::properties::{Properties, Property};
 use crate::wire::table::{self, string};
+
+/// The rest of the frame is for the other properties, and for the headers that the gateway adds.
+const HEADERS_BYTES_MAX: usize = FRAME_BYTES_MAX as usize - (8 << 10);
+/// A field's two lengths and its type.
+const FIELD_OVERHEAD_BYTES: usize = 6;
 
 pub(crate) struct Outbound<'a> {
     pub(crate) exchange: ShortString,
@@ -69,9 +75,9 @@ fn of_native(delivery: &Delivery<Bytes>) -> Vec<u8> {
             || [DEATH_HEADER, EXCHANGE_HEADER, MORE_HEADERS_HEADER, ROUTING_KEY_HEADER].contains(&name)
     };
     let headers =
-        headers.iter().filter(|(name, _)| !is_own(name)).map(|(name, value)| (name.as_str(), string(value)));
+        headers.iter().filter(|(name, _)| !is_own(name)).map(|(name, value)| (name.as_str(), &value[..]));
     let headers =
-        table::encode(&table::of(headers.chain((!key.is_empty()).then(|| ("x-quorate-key", string(key))))));
+        table::encode(&fitting(headers.chain((!key.is_empty()).then(|| ("x-quorate-key", &key[..])))));
     let (timestamp, mut all) = ((delivery.published_at_ms / 1000).to_be_bytes(), Properties::default());
     for (property, name) in MIRRORED {
         all[property] = delivery.meta.header(name);
@@ -86,6 +92,23 @@ fn of_native(delivery: &Delivery<Bytes>) -> Vec<u8> {
     all[Property::Priority] = (*priority > 0).then_some(std::slice::from_ref(priority));
     all[Property::Timestamp] = Some(&timestamp);
     all.encode()
+}
+
+/// The headers that fit in a frame, and the number of the others. Only a Kafka record can have more.
+fn fitting<'a>(headers: impl Iterator<Item = (&'a str, &'a [u8])>) -> FieldTable {
+    let mut left = HEADERS_BYTES_MAX;
+    let mut omitted = 0;
+    let kept = headers.filter(|(name, value)| {
+        let rest = left.checked_sub(name.len() + value.len() + FIELD_OVERHEAD_BYTES);
+        left = rest.unwrap_or(left);
+        omitted += u64::from(rest.is_none());
+        rest.is_some()
+    });
+    let mut all = table::of(kept.map(|(name, value)| (name, string(value))));
+    if omitted > 0 {
+        all.insert("x-quorate-omitted-headers".into(), number(omitted));
+    }
+    all
 }
 
 fn add_deaths(headers: &mut FieldTable, deaths: &[Death<'_>], expiration: Option<&[u8]>) {

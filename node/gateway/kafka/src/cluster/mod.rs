@@ -12,8 +12,8 @@ use futures::future::BoxFuture;
 use kafka_protocol::ResponseError as Code;
 use prost::Message;
 use quorate_machine::command::Mark;
-use quorate_node::service::error::QueryError;
-use quorate_node::service::logs::{Gateway, GroupOffset};
+use quorate_node::service::error::{CommandError, QueryError};
+use quorate_node::service::logs::{Gateway, GroupOffset, OpenTransaction};
 use quorate_node::service::{Context, FIRST, Target};
 use quorate_terms::partitions::bind;
 use tokio::time::Instant;
@@ -24,6 +24,7 @@ use crate::fault::Fault;
 use crate::gateway::Shared;
 use crate::limits::CALL_TIMEOUT;
 use crate::topics;
+use crate::transactions::operator;
 pub(crate) use calls::Topic;
 use calls::{Answer, Call, End, Ends, Kind, Marks, Names, Topics, Widen};
 
@@ -52,6 +53,21 @@ impl Gateway for Shared {
     ) -> BoxFuture<'static, Result<(Vec<GroupOffset>, bool), QueryError>> {
         Box::pin(crate::groups::lag::offsets(self, context, group))
     }
+
+    fn transactions(
+        self: Arc<Self>,
+        context: Context,
+    ) -> BoxFuture<'static, Result<(Vec<OpenTransaction>, bool), CommandError>> {
+        Box::pin(operator::list(self, context))
+    }
+
+    fn abort(
+        self: Arc<Self>,
+        context: Context,
+        id: String,
+    ) -> BoxFuture<'static, Result<bool, CommandError>> {
+        Box::pin(operator::abort(self, context, id))
+    }
 }
 
 fn carry_out(gateway: Arc<Shared>, call: Call) -> BoxFuture<'static, Result<Bytes, Fault>> {
@@ -74,7 +90,7 @@ fn carry_out(gateway: Arc<Shared>, call: Call) -> BoxFuture<'static, Result<Byte
                 if !may_be_stale {
                     service.catch_up(&context).await?;
                 }
-                let all = topics::list(service, &context, (!is_all).then_some(names))?;
+                let all = topics::list(service, &context, (!is_all).then_some(names)).await?;
                 return Ok(Topics { all }.encode_to_vec().into());
             }
             Kind::Ends(Ends { all }) => {

@@ -9,8 +9,10 @@ use kafka_protocol::protocol::{Decodable, Encodable};
 use quorate_node::service::FIRST;
 use quorate_node::service::send_budget::Permit;
 
+use super::old_versions::Translation;
 use super::scram;
 use crate::caller::Caller;
+use crate::limits::SMALL_BYTES_MAX;
 use crate::{cluster, groups, log, share, topics, transactions};
 
 /// Which node handles a request.
@@ -37,11 +39,12 @@ pub(crate) struct Head {
 pub(crate) struct Response {
     pub(crate) frame: Bytes,
     _permits: Vec<Permit>,
+    pub(crate) memory: Vec<quorate_budget::Permit>,
 }
 
 impl From<Bytes> for Response {
     fn from(frame: Bytes) -> Self {
-        Self { frame, _permits: Vec::new() }
+        Self { frame, ..Self::default() }
     }
 }
 
@@ -49,10 +52,10 @@ macro_rules! requests {
     ($($key:ident $request:ident $min:literal..=$max:literal $at:ident $handler:path;)*) => {
         const HANDLED: &[(ApiKey, i16, i16, At)] = &[$((ApiKey::$key, $min, $max, At::$at),)*];
 
-        fn run<'a>(caller: &'a Caller, head: Head, mut body: Bytes) -> Option<BoxFuture<'a, Option<Response>>> {
+        fn run<'a>(caller: &'a Caller, head: Head, body: Bytes) -> Option<BoxFuture<'a, Option<Response>>> {
             match head.key {
                 $(ApiKey::$key => {
-                    let request = wire::$request::decode(&mut body, head.version).ok()?;
+                    let request = decode::<wire::$request>(head.key, head.version, body)?;
                     Some(Box::pin(async move { head.respond(&$handler(caller, request).await) }))
                 })*
                 _ => None,
@@ -60,9 +63,9 @@ macro_rules! requests {
         }
 
         /// Decodes the body of a request other than Produce and SASL. Returns whether it is well formed.
-        pub fn decode_only(key: i16, version: i16, mut body: Bytes) -> bool {
+        pub fn decode_only(key: i16, version: i16, body: Bytes) -> bool {
             match ApiKey::try_from(key) {
-                $(Ok(ApiKey::$key) => wire::$request::decode(&mut body, version).is_ok(),)*
+                $(Ok(ApiKey::$key) => decode::<wire::$request>(ApiKey::$key, version, body).is_some(),)*
                 _ => false,
             }
         }
@@ -70,17 +73,17 @@ macro_rules! requests {
 }
 
 requests! {
-    Fetch FetchRequest 4..=12 Here log::fetch::fetch;
-    ListOffsets ListOffsetsRequest 1..=7 Here log::offsets::list;
-    OffsetForLeaderEpoch OffsetForLeaderEpochRequest 2..=4 Here log::offsets::for_leader_epoch;
+    Fetch FetchRequest 0..=13 Here log::fetch::fetch;
+    ListOffsets ListOffsetsRequest 0..=9 Here log::offsets::list;
+    OffsetForLeaderEpoch OffsetForLeaderEpochRequest 0..=4 Here log::offsets::for_leader_epoch;
     DeleteRecords DeleteRecordsRequest 0..=2 Here log::offsets::delete_records;
     Metadata MetadataRequest 0..=13 Here topics::metadata::metadata;
     DescribeCluster DescribeClusterRequest 0..=1 Here topics::metadata::describe_cluster;
     FindCoordinator FindCoordinatorRequest 0..=6 Here topics::metadata::find_coordinator;
-    CreateTopics CreateTopicsRequest 2..=7 Home topics::admin::create_topics;
-    DeleteTopics DeleteTopicsRequest 1..=6 Home topics::admin::delete_topics;
+    CreateTopics CreateTopicsRequest 0..=7 Home topics::admin::create_topics;
+    DeleteTopics DeleteTopicsRequest 0..=6 Home topics::admin::delete_topics;
     CreatePartitions CreatePartitionsRequest 0..=3 Home topics::admin::create_partitions;
-    DescribeConfigs DescribeConfigsRequest 1..=4 Home topics::configs::describe;
+    DescribeConfigs DescribeConfigsRequest 0..=4 Home topics::configs::describe;
     AlterConfigs AlterConfigsRequest 0..=2 Home topics::configs::alter;
     IncrementalAlterConfigs IncrementalAlterConfigsRequest 0..=1 Home topics::configs::alter_incrementally;
     JoinGroup JoinGroupRequest 0..=9 Here groups::requests::join;
@@ -89,8 +92,8 @@ requests! {
     LeaveGroup LeaveGroupRequest 0..=5 Here groups::requests::leave;
     ConsumerGroupHeartbeat ConsumerGroupHeartbeatRequest 0..=1 Here groups::heartbeats::consumer;
     ShareGroupHeartbeat ShareGroupHeartbeatRequest 1..=1 Here groups::heartbeats::share;
-    OffsetCommit OffsetCommitRequest 2..=9 Here groups::offsets::commit;
-    OffsetFetch OffsetFetchRequest 1..=9 Here groups::offsets::fetch;
+    OffsetCommit OffsetCommitRequest 0..=9 Here groups::offsets::commit;
+    OffsetFetch OffsetFetchRequest 0..=9 Here groups::offsets::fetch;
     OffsetDelete OffsetDeleteRequest 0..=0 Here groups::offsets::delete;
     ListGroups ListGroupsRequest 0..=5 Here groups::admin::list;
     DescribeGroups DescribeGroupsRequest 0..=5 Here groups::admin::describe;
@@ -110,19 +113,27 @@ requests! {
     WriteTxnMarkers WriteTxnMarkersRequest 1..=1 Here transactions::admin::abort;
     DescribeUserScramCredentials DescribeUserScramCredentialsRequest 0..=0 First scram::describe;
     AlterUserScramCredentials AlterUserScramCredentialsRequest 0..=0 First scram::alter;
-    DescribeAcls DescribeAclsRequest 1..=3 Here topics::acls::describe;
-    CreateAcls CreateAclsRequest 1..=3 Here topics::acls::create;
-    DeleteAcls DeleteAclsRequest 1..=3 Here topics::acls::delete;
+    DescribeAcls DescribeAclsRequest 0..=3 Here topics::acls::describe;
+    CreateAcls CreateAclsRequest 0..=3 Here topics::acls::create;
+    DeleteAcls DeleteAclsRequest 0..=3 Here topics::acls::delete;
+    DescribeClientQuotas DescribeClientQuotasRequest 0..=1 Here topics::acls::describe_quotas;
+    DescribeLogDirs DescribeLogDirsRequest 0..=4 Here log::sizes::describe;
 }
 
-/// What the connection handles itself. Produce below version 3 is refused, but librdkafka would not compress
-/// unless it is listed; Kafka 4 does the same.
+/// What the connection handles itself.
 const OF_CONNECTIONS: [(ApiKey, i16, i16, At); 4] = [
     (ApiKey::Produce, 0, 11, At::Here),
     (ApiKey::ApiVersions, 0, 4, At::Here),
     (ApiKey::SaslHandshake, 0, 1, At::Here),
     (ApiKey::SaslAuthenticate, 0, 2, At::Here),
 ];
+
+fn decode<T: Decodable>(key: ApiKey, version: i16, mut body: Bytes) -> Option<T> {
+    let Some(old) = Translation::of(key, version) else { return T::decode(&mut body, version).ok() };
+    let mut upgraded = Vec::new();
+    old.upgrade(version, &body, &mut upgraded)?;
+    T::decode(&mut Bytes::from(upgraded), old.version).ok()
+}
 
 fn find(key: ApiKey, version: i16) -> Option<At> {
     OF_CONNECTIONS
@@ -151,17 +162,26 @@ impl Head {
     }
 
     pub(crate) fn respond(self, body: &impl Encodable) -> Option<Response> {
+        let old = Translation::of(self.key, self.version);
+        let version = old.as_ref().map_or(self.version, |old| old.version);
         let header = build!(ResponseHeader { correlation_id: self.correlation_id });
-        let mut frame = BytesMut::with_capacity(16 + body.compute_size(self.version).unwrap_or(0));
+        let mut frame = BytesMut::with_capacity(16 + body.compute_size(version).unwrap_or(0));
         frame.put_i32(0);
         let encoded = header.encode(&mut frame, self.key.response_header_version(self.version));
-        if let Err(error) = encoded.and_then(|()| body.encode(&mut frame, self.version)) {
+        if let Err(error) = encoded.and_then(|()| body.encode(&mut frame, version)) {
             tracing::error!(
                 "cannot encode version {} of a Kafka {:?} response: {error}",
                 self.version,
                 self.key
             );
             return None;
+        }
+        if let Some(old) = old {
+            // The length and the correlation id.
+            let (head, body) = frame.split_at(8);
+            let mut downgraded = head.to_vec();
+            old.downgrade(self.version, body, &mut downgraded)?;
+            frame = Bytes::from(downgraded).into();
         }
         let length = frame.len() as u32 - 4;
         frame[..4].copy_from_slice(&length.to_be_bytes());
@@ -195,8 +215,18 @@ pub(crate) async fn handle(
     if let Some((shard, frame)) = shard.zip(frame)
         && let Ok(answer) = cluster::forward(caller, shard, frame).await
     {
-        return Some(answer.into());
+        return Some(with_memory(caller, answer));
     }
     let response = run(caller, head, body)?.await.filter(|_| !caller.closes())?;
-    Some(Response { _permits: std::mem::take(&mut caller.permits.lock()), ..response })
+    Some(with_memory(caller, response.frame))
+}
+
+/// A large response that nobody reads keeps its namespace from sending further large requests.
+fn with_memory(caller: &Caller, frame: Bytes) -> Response {
+    let permits = std::mem::take(&mut *caller.permits.lock());
+    let mut memory = std::mem::take(&mut caller.usage.lock().memory);
+    if permits.is_empty() && frame.len() > SMALL_BYTES_MAX {
+        memory.push(caller.gateway.requests.share(&*caller.owner).charge(frame.len()));
+    }
+    Response { frame, _permits: permits, memory }
 }

@@ -4,6 +4,8 @@
 //! all earlier ones are answered, as in Kafka.
 
 pub(crate) mod dispatch;
+mod old_versions;
+mod revocation;
 mod sasl;
 pub(crate) mod scram;
 
@@ -19,7 +21,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, Bu
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use crate::caller::Caller;
+use crate::caller::{Caller, Peer};
 use crate::gateway::Shared;
 use crate::limits::{
     DECODED_FACTOR, IN_FLIGHT_MAX, PRODUCE_BYTES_MAX, REQUEST_BYTES_MAX, SMALL_BYTES_MAX, TRANSFER_TIMEOUT,
@@ -38,22 +40,28 @@ struct Connection {
     gateway: Arc<Shared>,
     seat: Seat,
     authentication: Authentication,
-    sessions: Arc<share::Sessions>,
+    peer: Arc<Peer>,
     unconfirmed: Arc<Unconfirmed>,
     announcement: Option<Announcement>,
     responses: mpsc::Sender<Pending>,
 }
 
 pub(crate) async fn serve(gateway: Arc<Shared>, accepted: KafkaConnection, listener: usize) {
-    let KafkaConnection { io, user, seat } = accepted;
+    let KafkaConnection { io, user, ip, seat } = accepted;
     let ((from, to), (responses, pending)) = (tokio::io::split(io), mpsc::channel(IN_FLIGHT_MAX));
     let authentication = Authentication::new(&gateway, user, listener);
-    let (sessions, unconfirmed, announcement) = Default::default();
+    let revoked = Box::pin(revocation::revoked(Arc::clone(&gateway), authentication.logins()));
+    let peer = Arc::new(Peer { host: ip.map(|ip| format!("/{ip}")).unwrap_or_default(), ..Peer::default() });
+    let (unconfirmed, announcement) = Default::default();
     let mut connection =
-        Connection { gateway, seat, authentication, sessions, unconfirmed, announcement, responses };
+        Connection { gateway, seat, authentication, peer, unconfirmed, announcement, responses };
     let reading = async move {
         let mut from = BufReader::new(from);
-        while connection.next(&mut from).await.is_some() {}
+        tokio::select! {
+            biased;
+            () = revoked => tracing::debug!("closing a Kafka connection: its credentials are no longer valid"),
+            () = async { while connection.next(&mut from).await.is_some() {} } => {}
+        }
         share::release_all(&connection.caller()).await;
     };
     futures::future::join(reading, write_all(to, pending)).await;
@@ -77,7 +85,10 @@ async fn write_all(mut to: impl AsyncWrite + Unpin, mut pending: mpsc::Receiver<
 
 impl Connection {
     fn caller(&self) -> Caller {
-        Caller::new(Arc::clone(&self.gateway), self.authentication.login(), Arc::clone(&self.sessions))
+        let mut caller =
+            Caller::new(Arc::clone(&self.gateway), self.authentication.login(), Arc::clone(&self.peer));
+        self.authentication.owner().inspect(|owner| (*owner).clone_into(&mut caller.owner));
+        caller
     }
 
     /// Reads and starts one request. `None` ends the connection.
@@ -92,30 +103,43 @@ impl Connection {
             }
         };
         let busy = self.seat.busy();
-        let (frame, _permit) = timeout(TRANSFER_TIMEOUT, self.read(from, length)).await.ok()??;
+        let (frame, permit) = timeout(TRANSFER_TIMEOUT, self.read(from, length)).await.ok()??;
         let mut caller = self.caller();
-        if self.authentication.expects_raw_token() {
-            let answer = self.authentication.raw_token(&caller, &self.seat, &frame).await?;
-            return self.responses.send((std::future::ready(Some(answer)).boxed(), busy)).await.ok();
+        caller.usage.get_mut().request = permit.map(|permit| (permit, length * DECODED_FACTOR));
+        let response = self.start(&mut caller, frame).await?;
+        let pause = caller.usage.get_mut().pause;
+        drop(caller);
+        self.responses.send((response, busy)).await.ok()?;
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
         }
-        let (head, body) = Head::read(frame.clone(), &mut caller)?;
+        (!self.authentication.has_failed()).then_some(())
+    }
+
+    async fn start(
+        &mut self,
+        caller: &mut Caller,
+        frame: Bytes,
+    ) -> Option<BoxFuture<'static, Option<Response>>> {
+        if self.authentication.expects_raw_token() {
+            let answer = self.authentication.raw_token(caller, &self.seat, &frame).await?;
+            return Some(std::future::ready(Some(answer)).boxed());
+        }
+        let (head, body) = Head::read(frame.clone(), caller)?;
         let is_login = matches!(head.key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate);
         if head.key != ApiKey::ApiVersions && !is_login {
-            self.authentication.require(&caller, &self.seat).await?;
+            self.authentication.require(caller, &self.seat).await?;
         }
-        let response = if head.key == ApiKey::Produce {
-            produce::start(&caller, &self.unconfirmed, head, &body).await?
-        } else {
-            self.drain().await?;
-            let response = match is_login {
-                true => self.authentication.handle(&caller, &self.seat, head, body).await,
-                false => dispatch::handle(&caller, head, body, Some(frame)).await,
-            };
-            self.announcement = caller.announcement.lock().take().or_else(|| self.announcement.take());
-            std::future::ready(response).boxed()
+        if head.key == ApiKey::Produce {
+            return produce::start(caller, &self.unconfirmed, head, &body).await;
+        }
+        self.drain().await?;
+        let response = match is_login {
+            true => self.authentication.handle(caller, &self.seat, head, body).await,
+            false => dispatch::handle(caller, head, body, Some(frame)).await,
         };
-        self.responses.send((response, busy)).await.ok()?;
-        (!self.authentication.has_failed()).then_some(())
+        self.announcement = caller.announcement.lock().take().or_else(|| self.announcement.take());
+        Some(std::future::ready(response).boxed())
     }
 
     /// Reads a request within the node's budget.

@@ -16,6 +16,7 @@ use quorate_node::service::access::credentials::{Credentials, Secret, user_of};
 use quorate_node::service::access::{Principal, jwt};
 use quorate_node::service::connections::Share;
 use quorate_terms::names::is_name;
+use tokio::sync::watch;
 
 use super::dispatch::{Head, Response};
 use super::scram::Exchange;
@@ -41,6 +42,8 @@ pub(super) struct Authentication {
     login: Arc<Login>,
     /// Once it is authenticated: its user, its share of the budgets, and its place in the quotas.
     admitted: Option<(Option<u64>, String, Vec<Share>)>,
+    /// Each login that was admitted.
+    logins: watch::Sender<Option<Arc<Login>>>,
     step: Step,
     /// Version 0 of the handshake is followed by tokens without a request header.
     is_raw: bool,
@@ -61,11 +64,15 @@ impl Authentication {
     pub(super) fn new(gateway: &Shared, certified: Option<String>, listener: usize) -> Self {
         let credentials = certified.map_or(Credentials::None, Credentials::Certificate);
         let login = Arc::new(Login { namespace: gateway.config.namespace.clone(), credentials, listener });
-        Self { login, admitted: None, step: Step::None, is_raw: false }
+        Self { login, admitted: None, logins: watch::Sender::default(), step: Step::None, is_raw: false }
     }
 
     pub(super) fn login(&self) -> Arc<Login> {
         Arc::clone(&self.login)
+    }
+
+    pub(super) fn logins(&self) -> watch::Receiver<Option<Arc<Login>>> {
+        self.logins.subscribe()
     }
 
     pub(super) fn owner(&self) -> Option<&str> {
@@ -185,6 +192,7 @@ impl Authentication {
         }
         self.admitted = Some((user, context.owner().into(), service.count_connection(&context, seat.id())?));
         self.login = Arc::clone(&caller.login);
+        self.logins.send_replace(Some(self.login()));
         Ok(match context.principal() {
             Principal::User(user) if user.until_ms != 0 => {
                 user.until_ms.saturating_sub(service.directory().now_ms()).max(1).cast_signed()

@@ -1,5 +1,7 @@
 //! SCRAM (RFC 5802): the exchange, and the requests that manage its verifiers.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -12,6 +14,7 @@ use kafka_protocol::messages::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, DescribeUserScramCredentialsRequest,
     DescribeUserScramCredentialsResponse,
 };
+use kafka_protocol::protocol::StrBytes;
 use quorate_machine::command::Scram;
 use quorate_machine::limits::PAGE_MAX;
 use quorate_node::service::access::credentials::Credentials;
@@ -31,6 +34,8 @@ pub(super) struct Exchange {
     name: String,
     verifier: Scram,
     nonce: String,
+    /// The header of the first message, as the last has to repeat it.
+    binding: String,
     /// What was said so far, as the proof covers it.
     said: String,
 }
@@ -52,17 +57,26 @@ fn attribute<'a>(message: &'a str, name: &str) -> Option<&'a str> {
 
 impl Exchange {
     pub(super) fn begin(service: &Service, bits: u32, first: &str) -> Option<(Self, String)> {
-        let (_acting_as, bare) = first.strip_prefix(['n', 'y'])?.strip_prefix(',')?.split_once(',')?;
-        let name = attribute(bare, "n")?.replace("=2C", ",").replace("=3D", "=");
+        let (acting_as, bare) = first.strip_prefix(['n', 'y'])?.strip_prefix(',')?.split_once(',')?;
+        // This also refuses a mandatory extension, which would come first.
+        let (name, _) = bare.strip_prefix("n=")?.split_once(',')?;
+        (acting_as.is_empty() || acting_as.strip_prefix("a=") == Some(name)).then_some(())?;
+        let binding = STANDARD.encode(first.strip_suffix(bare)?);
+        let name = name.replace("=2C", ",").replace("=3D", "=");
         let known = service.scram_verifiers(split_name(&name).1).into_iter().find(|it| it.bits == bits);
         // An unknown user fails as late as a wrong password.
         let verifier = known.unwrap_or_else(|| {
             let cluster = service.member_id().map(|it| it.cluster_id).unwrap_or_default();
-            Scram { bits, iterations: 4096, salt: sign(256, &cluster, name.as_bytes()), ..Scram::default() }
+            Scram {
+                bits,
+                iterations: 4096,
+                salt: sign(256, &cluster, split_name(&name).1.as_bytes()),
+                ..Scram::default()
+            }
         });
         let nonce = format!("{}{:032x}", attribute(bare, "r")?, u128::from_be_bytes(service.random_id()));
         let answer = format!("r={nonce},s={},i={}", STANDARD.encode(&verifier.salt), verifier.iterations);
-        Some((Self { name, verifier, nonce, said: format!("{bare},{answer}") }, answer))
+        Some((Self { name, verifier, nonce, binding, said: format!("{bare},{answer}") }, answer))
     }
 
     pub(super) fn finish(self, last: &str) -> Result<Claim, Fault> {
@@ -75,7 +89,8 @@ impl Exchange {
         let client_key = Vec::from_iter(proof.iter().zip(&signature).map(|(one, other)| one ^ other));
         // librdkafka before 2.6.1 repeats its own nonce in front.
         let has_nonce = attribute(unproven, "r").is_some_and(|nonce| nonce.ends_with(&self.nonce));
-        if !has_nonce || !bool::from(hash(bits, &client_key).ct_eq(&stored_key)) {
+        let is_bound = attribute(unproven, "c") == Some(&self.binding) && attribute(unproven, "m").is_none();
+        if !has_nonce || !is_bound || !bool::from(hash(bits, &client_key).ct_eq(&stored_key)) {
             return Err(wrong());
         }
         let ((namespace, user), signature) =
@@ -101,11 +116,12 @@ pub(super) async fn alter(
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
     let deletions = request.deletions.iter().map(|it| (&it.name, it.mechanism, None));
-    let mut results = Vec::<AlterUserScramCredentialsResult>::new();
+    let mut results = BTreeMap::new();
     for (user, mechanism, new) in
         deletions.chain(request.upsertions.iter().map(|it| (&it.name, it.mechanism, Some(it))))
     {
         let change = async {
+            caller.spend_on_change(if new.is_some() { mechanism } else { !mechanism }, user).await?;
             let bits = if (1..=2).contains(&mechanism) {
                 256 * mechanism as u32
             } else {
@@ -127,17 +143,19 @@ pub(super) async fn alter(
             Ok(caller.service().set_scram(&admit(caller).await?, user, bits, verifier).await?)
         };
         let done = change.await.map_err(of_cluster);
-        results.retain(|known| known.user != *user || known.error_code != 0);
-        if results.iter().all(|known| known.user != *user) {
-            let (error_code, error_message) = (done.code(), done.message());
-            results.push(build!(AlterUserScramCredentialsResult {
-                user: user.clone(),
-                error_code,
-                error_message
-            }));
+        // A user's first error counts.
+        if let known @ Ok(()) = results.entry(user).or_insert(Ok(())) {
+            *known = done;
         }
     }
-    build!(AlterUserScramCredentialsResponse { results })
+    let listed = |(user, done): (&StrBytes, Result<(), Fault>)| {
+        build!(AlterUserScramCredentialsResult {
+            user: user.clone(),
+            error_code: done.code(),
+            error_message: done.message()
+        })
+    };
+    build!(AlterUserScramCredentialsResponse { results: results.into_iter().map(listed).collect() })
 }
 
 pub(super) async fn describe(
@@ -145,8 +163,7 @@ pub(super) async fn describe(
     request: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
     let list = async {
-        let (context, mut all, mut after) =
-            (admit(caller).await?, std::collections::BTreeMap::new(), String::new());
+        let (context, mut all, mut after) = (admit(caller).await?, BTreeMap::new(), String::new());
         loop {
             let (page, more) = caller.service().users(&context, &after, PAGE_MAX).await?;
             after = page.last().map(|last| last.name.clone()).unwrap_or_default();
@@ -160,7 +177,7 @@ pub(super) async fn describe(
     };
     let all = list.await.map_err(of_cluster);
     let (error_code, error_message, all) = (all.code(), all.message(), all.unwrap_or_default());
-    let named = Vec::from_iter(request.users.iter().flatten().map(|it| it.name.as_str()));
+    let named = BTreeSet::from_iter(request.users.iter().flatten().map(|it| it.name.as_str()));
     let names = if named.is_empty() { all.keys().map(String::as_str).collect() } else { named };
     let describe = |name: &str| {
         let info = |it: &Scram| {

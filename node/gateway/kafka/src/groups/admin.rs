@@ -1,5 +1,7 @@
 //! Lists, describes, configures and deletes groups.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
@@ -11,17 +13,23 @@ use kafka_protocol::messages::{
     share_group_describe_response as of_share,
 };
 use kafka_protocol::protocol::StrBytes;
+use prost::Message as _;
 use quorate_machine::command::{LogConfig, Permission};
 use quorate_node::service::Context;
 
 use super::heartbeats::by_topic;
 use super::state::{Group, Kind, Live, Member, Partition};
 use super::{KIND, LOOK, admit, offsets, permit, with};
+use crate::budget::distinct;
 use crate::caller::Caller;
 use crate::fault::{Fault, Told as _};
+use crate::limits::ITEM_BYTES;
+use crate::operations::{self, NOT_ASKED};
 use crate::wire::{text, topic_name};
 use crate::{ledger, share};
 
+/// The description of a group takes up to this many times its stored size.
+const DESCRIBED_FACTOR: usize = 8;
 const CHANGE: &[Permission] = &[Permission::Consume, Permission::Manage];
 
 pub(crate) async fn list(caller: &Caller, request: ListGroupsRequest) -> ListGroupsResponse {
@@ -30,15 +38,20 @@ pub(crate) async fn list(caller: &Caller, request: ListGroupsRequest) -> ListGro
     if service.other_leader(caller.home_shard()).await.is_some() {
         return ListGroupsResponse::default();
     }
-    let passes = |filter: &[StrBytes], value: &str| {
-        filter.is_empty() || filter.iter().any(|it| it.eq_ignore_ascii_case(value))
+    let lowercase =
+        |filter: &[StrBytes]| BTreeSet::from_iter(filter.iter().map(|it| it.to_ascii_lowercase()));
+    let states = lowercase(&distinct(request.states_filter));
+    let types = lowercase(&distinct(request.types_filter));
+    let passes = |filter: &BTreeSet<String>, value: &str| {
+        filter.is_empty() || filter.contains(&value.to_ascii_lowercase())
     };
     let find = async {
         let context = caller.home().await?;
-        let mut names = std::collections::BTreeSet::new();
+        let mut names = BTreeSet::new();
         ledger::states(service, &context, &ledger::prefix(KIND), |_, group: Group| {
             names.extend([group.name])
-        })?;
+        })
+        .await?;
         names.extend(
             caller
                 .gateway
@@ -49,11 +62,12 @@ pub(crate) async fn list(caller: &Caller, request: ListGroupsRequest) -> ListGro
                 .filter(|it| it.0 == context.namespace())
                 .map(|it| it.1.clone()),
         );
-        for name in names.into_iter().filter(|name| permit(&context, LOOK, name).is_ok()) {
-            let (group, state) = look(caller, &context, &name)?;
+        names.retain(|name| permit(&context, LOOK, name).is_ok());
+        for name in names {
+            let (group, state) = look(caller, &context, &name).await?;
+            caller.reserve(ITEM_BYTES + 2 * (name.len() + group.protocol_type.len()))?;
             let kind = ["classic", "consumer", "share"][group.kind() as usize];
-            if state != "Dead" && passes(&request.states_filter, state) && passes(&request.types_filter, kind)
-            {
+            if state != "Dead" && passes(&states, state) && passes(&types, kind) {
                 let (group_id, protocol_type) = (GroupId(name.into()), group.protocol_type.into());
                 groups.push(build!(ListedGroup {
                     group_id,
@@ -72,7 +86,8 @@ pub(crate) async fn list(caller: &Caller, request: ListGroupsRequest) -> ListGro
 }
 
 /// A group and the name of its state, without loading it.
-fn look(caller: &Caller, context: &Context, name: &str) -> Result<(Group, &'static str), Fault> {
+async fn look(caller: &Caller, context: &Context, name: &str) -> Result<(Group, &'static str), Fault> {
+    tokio::task::yield_now().await;
     let slot =
         caller.gateway.groups.slots.lock().get(&(context.namespace().to_owned(), name.to_owned())).cloned();
     let of = |live: &Live| (live.group.clone(), live.state_name());
@@ -80,7 +95,7 @@ fn look(caller: &Caller, context: &Context, name: &str) -> Result<(Group, &'stat
     {
         return Ok(found);
     }
-    let (place, group, _) = ledger::load(caller.service(), context, (KIND, name))?;
+    let (place, group, _) = ledger::load(caller.service(), context, (KIND, name)).await?;
     Ok(of(&Live::new(
         name,
         group,
@@ -89,36 +104,53 @@ fn look(caller: &Caller, context: &Context, name: &str) -> Result<(Group, &'stat
     )))
 }
 
-async fn find(caller: &Caller, name: &str) -> Result<(Group, &'static str), Fault> {
-    let find = async {
-        let context = admit(caller, LOOK, name).await?;
-        with(&caller.gateway, &context, name, |live| Ok((live.group.clone(), live.state_name()))).await
-    };
-    find.await.map(|(found, _)| found).map_err(Fault::of_coordinator)
+/// Loading a group takes memory and a task, which a missing one is not worth.
+async fn is_missing(caller: &Caller, context: &Context, name: &str) -> Result<bool, Fault> {
+    let key = (context.namespace().to_owned(), name.to_owned());
+    if caller.gateway.groups.slots.lock().contains_key(&key) {
+        return Ok(false);
+    }
+    caller.catch_up(context).await?;
+    Ok(look(caller, context, name).await?.1 == "Dead")
 }
 
-/// Each name once, so that a short request cannot ask for a huge response.
-fn distinct(mut names: Vec<GroupId>) -> Vec<GroupId> {
-    let mut seen = std::collections::BTreeSet::new();
-    names.retain(|name| seen.insert(name.clone()));
-    names
+/// A group, the name of its state, and the caller's operations on it if it has asked for them.
+async fn find(
+    caller: &Caller,
+    name: &str,
+    with_operations: bool,
+) -> Result<(Group, &'static str, i32), Fault> {
+    let find = async {
+        let context = admit(caller, LOOK, name).await?;
+        let operations = if with_operations { operations::on_group(&context, name) } else { NOT_ASKED };
+        if is_missing(caller, &context, name).await? {
+            return Ok((Group::default(), "Dead", operations));
+        }
+        let copy = |live: &mut Live| {
+            caller.reserve(DESCRIBED_FACTOR * live.group.encoded_len())?;
+            Ok((live.group.clone(), live.state_name(), operations))
+        };
+        Ok(with(&caller.gateway, &context, name, copy).await?.0)
+    };
+    find.await.map_err(Fault::of_coordinator)
 }
 
 pub(crate) async fn describe(caller: &Caller, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
     let mut groups = Vec::new();
     for group_id in distinct(request.groups) {
-        let found = find(caller, &group_id).await;
+        let found = find(caller, &group_id, request.include_authorized_operations).await;
         let error_code = found.code();
-        let (group, state) = found
+        let (group, state, authorized_operations) = found
             .ok()
             .filter(|it| it.0.kind() == Kind::Classic)
-            .unwrap_or_else(|| (Group::default(), "Dead"));
+            .unwrap_or_else(|| (Group::default(), "Dead", NOT_ASKED));
         let listed = |(id, it): (&String, &Member)| {
             let known = it.metadata(&group.protocol).filter(|_| state == "Stable");
             build!(DescribedGroupMember {
                 member_id: text(id),
                 group_instance_id: it.instance.as_deref().map(text),
                 client_id: text(&it.client_id),
+                client_host: text(&it.host),
                 member_metadata: known.cloned().unwrap_or_default(),
                 member_assignment: known.map(|_| it.assignment.clone()).unwrap_or_default(),
             })
@@ -129,6 +161,7 @@ pub(crate) async fn describe(caller: &Caller, request: DescribeGroupsRequest) ->
             group_state: state.into(),
             protocol_type: text(&group.protocol_type),
             protocol_data: text(if state == "Stable" { &group.protocol } else { "" }),
+            authorized_operations,
             members: group.members.iter().map(listed).collect(),
         }));
     }
@@ -137,26 +170,24 @@ pub(crate) async fn describe(caller: &Caller, request: DescribeGroupsRequest) ->
 
 /// The descriptions of consumer groups and share groups have types that differ in little but their names.
 macro_rules! describe {
-    ($caller:expr, $names:expr, $kind:expr, $module:ident, $more:expr) => {{
+    ($caller:expr, $request:expr, $kind:expr, $module:ident, $more:expr) => {{
         let mut groups = Vec::new();
-        for group_id in distinct($names) {
-            let is_one = |found: &(Group, &str)| found.0.kind() == $kind && found.1 != "Dead";
-            let found = find($caller, &group_id).await;
+        for group_id in distinct($request.group_ids) {
+            let is_one = |found: &(Group, &str, i32)| found.0.kind() == $kind && found.1 != "Dead";
+            let found = find($caller, &group_id, $request.include_authorized_operations).await;
             let found = found.and_then(|it| {
                 Some(it)
                     .filter(is_one)
                     .ok_or_else(|| Fault::new(Code::GroupIdNotFound, "there is no such group of this type"))
             });
-            let (error_code, error_message, (group, state)) =
-                (found.code(), found.message(), found.unwrap_or_default());
+            let (error_code, error_message) = (found.code(), found.message());
+            let (group, state, authorized_operations) =
+                found.unwrap_or_else(|_| (Group::default(), "", NOT_ASKED));
+            let names = BTreeMap::from_iter(group.topics.iter().map(|it| (it.id(), topic_name(&it.name))));
             let assignment = |partitions: &[Partition]| {
                 let listed = |(topic_id, partitions)| {
-                    let name = group
-                        .topics
-                        .iter()
-                        .find(|topic| topic.id() == topic_id)
-                        .map_or("", |topic| &topic.name);
-                    build!($module::TopicPartitions { topic_id, topic_name: topic_name(name), partitions })
+                    let topic_name = names.get(&topic_id).cloned().unwrap_or_default();
+                    build!($module::TopicPartitions { topic_id, topic_name, partitions })
                 };
                 build!($module::Assignment { topic_partitions: by_topic(partitions).map(listed).collect() })
             };
@@ -165,6 +196,7 @@ macro_rules! describe {
                     member_id: text(id),
                     member_epoch: it.epoch,
                     client_id: text(&it.client_id),
+                    client_host: text(&it.host),
                     subscribed_topic_names: it.topics.iter().map(|name| topic_name(name)).collect(),
                     assignment: assignment(&it.assigned),
                 });
@@ -178,6 +210,7 @@ macro_rules! describe {
                 group_epoch: group.generation,
                 assignment_epoch: group.generation,
                 assignor_name: text(&group.protocol),
+                authorized_operations,
                 members: group.members.iter().map(listed).collect(),
             }));
         }
@@ -197,7 +230,7 @@ pub(crate) async fn describe_consumer(
             .with_member_type(1)
     };
     build!(ConsumerGroupDescribeResponse {
-        groups: describe!(caller, request.group_ids, Kind::Consumer, of_consumer, more)
+        groups: describe!(caller, request, Kind::Consumer, of_consumer, more)
     })
 }
 
@@ -206,14 +239,12 @@ pub(crate) async fn describe_share(
     request: ShareGroupDescribeRequest,
 ) -> ShareGroupDescribeResponse {
     let more = |member, _: &Member, _| member;
-    build!(ShareGroupDescribeResponse {
-        groups: describe!(caller, request.group_ids, Kind::Share, of_share, more)
-    })
+    build!(ShareGroupDescribeResponse { groups: describe!(caller, request, Kind::Share, of_share, more) })
 }
 
 pub(crate) async fn delete(caller: &Caller, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
     let mut results = Vec::new();
-    for group_id in request.groups_names {
+    for group_id in distinct(request.groups_names) {
         let error_code = delete_one(caller, &group_id).await.map_err(Fault::of_coordinator).code();
         results.push(build!(DeletableGroupResult { group_id, error_code }));
     }
@@ -222,21 +253,25 @@ pub(crate) async fn delete(caller: &Caller, request: DeleteGroupsRequest) -> Del
 
 async fn delete_one(caller: &Caller, name: &str) -> Result<(), Fault> {
     let (service, context) = (caller.service(), admit(caller, CHANGE, name).await?);
+    if is_missing(caller, &context, name).await? {
+        return Err(Code::GroupIdNotFound.into());
+    }
     let check = |live: &mut Live| match live.state_name() {
         "Dead" => Err(Code::GroupIdNotFound.into()),
-        "Empty" => Ok(live.group.shared.clone()),
+        "Empty" => Ok(live.group.clone()),
         _ => Err(Code::NonEmptyGroup.into()),
     };
-    let (shared, fence) = with(&caller.gateway, &context, name, check).await?;
-    for topic in shared {
-        service.unshare_log(&context, &topic, &share::subscription(name)).await?;
-    }
+    let (group, fence) = with(&caller.gateway, &context, name, check).await?;
     service.catch_up(&context).await?;
+    for topic in &group.shared {
+        let identity = group.created.get(topic).map(|it| &it.identity[..]);
+        share::unsubscribe(service, &context, (name, topic), identity).await?;
+    }
     let prefix = offsets::committed(name);
     offsets::write(
         service,
         &context,
-        &offsets::read(service, &context, &prefix)?,
+        &offsets::read(service, &context, &prefix).await?,
         (None, Some(&prefix)),
         &[fence],
     )
@@ -245,9 +280,11 @@ async fn delete_one(caller: &Caller, name: &str) -> Result<(), Fault> {
 }
 
 /// The settings that were given for a group.
-pub(crate) fn configs(caller: &Caller, context: &Context, name: &str) -> Result<Vec<LogConfig>, Fault> {
+pub(crate) async fn configs(caller: &Caller, context: &Context, name: &str) -> Result<Vec<LogConfig>, Fault> {
     permit(context, LOOK, name)?;
-    Ok(look(caller, context, name)?.0.configs)
+    let (group, _) = look(caller, context, name).await?;
+    caller.spend(group.encoded_len() >> 10).await?;
+    Ok(group.configs)
 }
 
 /// Replaces them, unless `change` returns nothing.

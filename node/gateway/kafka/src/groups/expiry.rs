@@ -32,9 +32,8 @@ pub(crate) async fn keep_expiring(gateway: Arc<Shared>) {
 
 async fn expire_all(gateway: &Arc<Shared>, namespace: String) -> Result<(), Fault> {
     let (context, mut all) = (gateway.service.admit_node(namespace)?, Vec::new());
-    ledger::states(&gateway.service, &context, &ledger::prefix(KIND), |_, group: Group| {
-        all.push(group.name)
-    })?;
+    ledger::states(&gateway.service, &context, &ledger::prefix(KIND), |_, group: Group| all.push(group.name))
+        .await?;
     for name in all {
         expire(gateway, &context, &name).await?;
     }
@@ -51,7 +50,7 @@ async fn expire(gateway: &Arc<Shared>, context: &Context, name: &str) -> Result<
     };
     let (was_idle, fence) = with(gateway, context, name, |live| Ok(is_idle(live))).await?;
     let (mut expired, mut has_others) = (Vec::new(), false);
-    for offset in offsets::read(service, context, &prefix)? {
+    for offset in offsets::read(service, context, &prefix).await? {
         match was_idle && is_old(offset.committed_at_ms) || !offset.is_current(service, context)? {
             true => expired.push(offset),
             false => has_others = true,

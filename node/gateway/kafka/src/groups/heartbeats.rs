@@ -8,25 +8,20 @@ use kafka_protocol::messages::{
     ShareGroupHeartbeatResponse, TopicName, consumer_group_heartbeat_response as of_consumer,
     share_group_heartbeat_response as of_share,
 };
-use quorate_machine::command::Permission;
-use quorate_node::service::{Context, Service};
-use regex_lite::RegexBuilder;
 use uuid::Uuid;
 
 use super::assign::ASSIGNORS;
-use super::state::{Kind, Live, Member, Partition};
-use super::{USE, admit, with};
-use crate::caller::{Caller, permit};
+use super::state::{Created, Kind, Live, Member, Partition};
+use super::{USE, admit, matching, with};
+use crate::caller::Caller;
 use crate::cluster::Topic;
 use crate::fault::{Fault, Told as _};
 use crate::limits::ID_BYTES_MAX;
-use crate::topics::is_name;
 use crate::{share, wire::text};
 
 const LEAVES: i32 = -1;
 /// A static member that will be back.
 const PAUSES: i32 = -2;
-const REGEX_BYTES_MAX: usize = 1 << 20;
 
 /// A heartbeat. What is absent has not changed.
 #[derive(Default)]
@@ -129,12 +124,20 @@ async fn heartbeat(caller: &Caller, name: &str, kind: Kind, beat: Beat) -> Resul
         return Err(Fault::new(Code::UnsupportedAssignor, "the assignors are uniform and range"));
     }
     let (service, context) = (caller.service(), admit(caller, USE, name).await?);
+    let in_use = || Fault::new(Code::GroupIdNotFound, "the group is in use with another protocol");
+    // Matching may take long, so the group is not locked meanwhile.
+    let find = |live: &mut Live| if live.become_a(kind) { live.find_member(&beat) } else { Err(in_use()) };
+    let ((known, _), _) = with(&caller.gateway, &context, name, find).await?;
+    let names = beat.topics.as_ref().unwrap_or(&known.topics);
+    let pattern = beat.regex.as_ref().unwrap_or(&known.regex);
+    let matched =
+        if beat.epoch < 0 { Vec::new() } else { matching::topics(caller, &context, names, pattern).await? };
     let mut to_share = None;
     let work = |live: &mut Live| {
         if !live.become_a(kind) {
-            return Err(Fault::new(Code::GroupIdNotFound, "the group is in use with another protocol"));
+            return Err(in_use());
         }
-        let (id, answer) = (beat.id.clone(), live.beat(beat, &caller.client_id, (service, &context))?);
+        let (id, answer) = (beat.id.clone(), live.beat(beat, caller, matched)?);
         let member = live.group.members.get(&id).filter(|_| kind == Kind::Share);
         to_share = member.map(|it| (it.matched.clone(), live.group.configs.clone()));
         Ok(answer)
@@ -142,13 +145,17 @@ async fn heartbeat(caller: &Caller, name: &str, kind: Kind, beat: Beat) -> Resul
     let (answer, _) = with(&caller.gateway, &context, name, work).await?;
     let (topics, configs) = to_share.unwrap_or_default();
     for topic in topics {
+        tokio::task::coop::consume_budget().await;
         let is_new = match share::subscribe(service, &context, (name, &topic), &configs).await {
             // It has just been deleted. The client would take this error as fatal.
             Err(fault) if fault.code == Code::UnknownTopicOrPartition => false,
             done => done?,
         };
-        if is_new {
+        if is_new
+            && let Ok((_, identity)) = service.sub_identity(&context, &topic, &share::subscription(name))
+        {
             let note = |live: &mut Live| {
+                live.group.created.insert(topic.clone(), Created { identity: identity.into() });
                 live.group.shared.retain(|known| *known != topic);
                 live.group.shared.push(topic);
                 live.store();
@@ -160,31 +167,8 @@ async fn heartbeat(caller: &Caller, name: &str, kind: Kind, beat: Beat) -> Resul
     Ok(answer)
 }
 
-/// The topics that a member subscribes to, and that exist, by name.
-fn matched(member: &Member, (service, context): (&Service, &Context)) -> Result<Vec<Topic>, Fault> {
-    let may_read = |name: &str| permit(context, Permission::Consume, name);
-    member.topics.iter().try_for_each(|name| may_read(name))?;
-    let mut logs = Vec::new();
-    if !member.regex.is_empty() {
-        let regex = RegexBuilder::new(&format!("^(?:{})$", member.regex)).size_limit(REGEX_BYTES_MAX).build();
-        let regex = regex.map_err(|error| Fault::new(Code::InvalidRegularExpression, error.to_string()))?;
-        logs = service.logs(context)?;
-        logs.retain(|log| regex.is_match(&log.name) && may_read(&log.name).is_ok());
-    }
-    for name in member.topics.iter().filter(|name| is_name(name)) {
-        match service.log(context, name).map_err(Fault::from) {
-            Err(fault) if fault.code == Code::UnknownTopicOrPartition => {}
-            log => logs.push(log?),
-        }
-    }
-    let mut topics = Vec::from_iter(logs.iter().filter(|log| is_name(&log.name)).map(Topic::of));
-    topics.sort_by(|one, other| one.name.cmp(&other.name));
-    topics.dedup();
-    Ok(topics)
-}
-
 impl Live {
-    fn beat(&mut self, beat: Beat, client_id: &str, reads: (&Service, &Context)) -> Result<Answer, Fault> {
+    fn beat(&mut self, beat: Beat, caller: &Caller, topics: Vec<Topic>) -> Result<Answer, Fault> {
         let (id, prefix) =
             (beat.id.as_str(), if self.group.kind() == Kind::Share { "share" } else { "consumer" });
         let [session_ms, interval_ms] = ["session.timeout.ms", "heartbeat.interval.ms"]
@@ -202,8 +186,9 @@ impl Live {
         member.regex = beat.regex.unwrap_or(member.regex);
         member.assignor = beat.assignor.unwrap_or(member.assignor);
         member.rebalance_ms = beat.rebalance_ms.unwrap_or(member.rebalance_ms);
-        (member.session_ms, member.client_id) = (session_ms as u32, client_id.into());
-        let topics = matched(&member, reads)?;
+        member.session_ms = session_ms as u32;
+        member.client_id.clone_from(&caller.client_id);
+        member.host.clone_from(&caller.peer.host);
         member.matched = topics.iter().map(|topic| topic.name.clone()).collect();
         let known = replaced.as_deref().unwrap_or(id);
         let mut is_changed = !self.group.members.contains_key(known)

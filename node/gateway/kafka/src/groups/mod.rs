@@ -9,6 +9,7 @@ mod classic;
 mod expiry;
 pub(crate) mod heartbeats;
 pub(crate) mod lag;
+pub(crate) mod matching;
 pub(crate) mod offsets;
 pub(crate) mod requests;
 mod state;
@@ -21,7 +22,7 @@ use futures::future::{Either, select};
 use kafka_protocol::ResponseError as Code;
 use prost::Message as _;
 use quorate_budget::{Budget, Permit};
-use quorate_machine::command::Permission;
+use quorate_machine::command::{Permission, QuotaUse};
 use quorate_node::service::Context;
 use quorate_node::service::logs::LedgerWrite;
 use tokio::sync::Notify;
@@ -126,7 +127,7 @@ async fn load(gateway: &Shared, context: &Context, name: &str, known: Option<Hel
         Some(held) => held,
         None => {
             service.catch_up(context).await?;
-            let (place, group, _) = ledger::load::<state::Group>(service, context, (KIND, name))?;
+            let (place, group, _) = ledger::load::<state::Group>(service, context, (KIND, name)).await?;
             let permit = share
                 .try_acquire(OVERHEAD_BYTES + group.encoded_len())
                 .ok_or(Code::CoordinatorLoadInProgress)?;
@@ -148,7 +149,11 @@ async fn save(gateway: &Shared, context: &Context, held: &mut Held) -> Result<()
             .charge(OVERHEAD_BYTES + live.group.encoded_len());
     }
     if std::mem::take(&mut live.is_dirty) {
-        held.place.save(&gateway.service, context, (&live.stored(), 0), LedgerWrite::default()).await?;
+        // Members have to rejoin at a quota, and a share group frees what it consumes.
+        let drains = held.place.version != 0 || live.group.kind() == state::Kind::Share;
+        let quota_use = if drains { QuotaUse::Reserve } else { QuotaUse::Normal };
+        let write = LedgerWrite { quota_use, ..LedgerWrite::default() };
+        held.place.save(&gateway.service, context, (&live.stored(), 0), write).await?;
     }
     live.answer_syncs();
     Ok(())

@@ -20,18 +20,20 @@ use kafka_protocol::messages::{
     OffsetFetchResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use quorate_machine::command::{Permission, Put};
+use quorate_machine::command::{Permission, Put, QuotaUse};
 use quorate_machine::limits::TRANSACTION_PARTS_MAX;
+use quorate_machine::read::KvEntry;
 use quorate_node::service::logs::LedgerWrite;
 use quorate_node::service::{Context, Service};
 use quorate_terms::names::KAFKA_OFFSET_PREFIX;
+use tokio::task::coop::consume_budget;
 
 use super::state::{Kind, Live};
 use super::{Committer, Fence, LOOK, USE, admit, permit, with};
 use crate::caller::{self, Caller};
 use crate::fault::{Fault, Told as _};
 use crate::ledger::{self, hashed};
-use crate::limits::OFFSET_METADATA_BYTES_MAX;
+use crate::limits::{ITEM_BYTES, OFFSET_METADATA_BYTES_MAX};
 use crate::topics::is_name;
 use crate::wire::{text, topic_name};
 
@@ -53,6 +55,8 @@ pub(crate) struct Offset {
     /// See [`quorate_machine::read::LogInfo::origin`].
     origin: u64,
     pub(super) committed_at_ms: u64,
+    /// The version of the key under which it was first written; 0: its present one.
+    version: u64,
 }
 
 impl Offset {
@@ -64,6 +68,11 @@ impl Offset {
     ) -> Self {
         let metadata = metadata.map(ToString::to_string).unwrap_or_default();
         Self { topic: topic.into(), partition, offset, leader_epoch, metadata, ..Self::default() }
+    }
+
+    fn of(entry: &KvEntry) -> Option<Self> {
+        let own: Self = serde_json::from_slice(&entry.value).ok()?;
+        Some(Self { version: if own.version == 0 { entry.version } else { own.version }, ..own })
     }
 
     /// Its key under a prefix.
@@ -98,9 +107,9 @@ fn pending(group: &str, producer: Option<i64>) -> String {
     )
 }
 
-pub(super) fn read(service: &Service, context: &Context, prefix: &str) -> Result<Vec<Offset>, Fault> {
+pub(super) async fn read(service: &Service, context: &Context, prefix: &str) -> Result<Vec<Offset>, Fault> {
     let mut all = Vec::new();
-    ledger::scan(service, context, prefix, |entry| all.extend(serde_json::from_slice(&entry.value).ok()))?;
+    ledger::scan(service, context, prefix, |entry| all.extend(Offset::of(&entry))).await?;
     Ok(all)
 }
 
@@ -112,6 +121,7 @@ pub(super) async fn write(
     (to, from): (Option<&str>, Option<&str>),
     fences: &[Fence],
 ) -> Result<(), Fault> {
+    let quota_use = if from.is_some() { QuotaUse::Exempt } else { QuotaUse::Reserve };
     let write_some = |some: &[Offset]| {
         let put = |it: &Offset| {
             let put = to.map(|to| Put {
@@ -119,11 +129,14 @@ pub(super) async fn write(
                 value: serde_json::to_vec(it).unwrap_or_default().into(),
                 ..Put::default()
             });
-            put.into_iter().chain(from.map(|from| Put { key: it.key(from), delete: true, ..Put::default() }))
+            // The deletion is first, since it frees the quota that format version 6 needs.
+            from.map(|from| Put { key: it.key(from), delete: true, ..Put::default() }).into_iter().chain(put)
         };
         let puts = some.iter().flat_map(put).collect();
-        service
-            .write_ledger(context, LedgerWrite { requires: fences.to_vec(), puts, ..LedgerWrite::default() })
+        service.write_ledger(
+            context,
+            LedgerWrite { requires: fences.to_vec(), puts, quota_use, ..LedgerWrite::default() },
+        )
     };
     futures::future::try_join_all(Vec::from_iter(offsets.chunks(KEYS_AT_ONCE).map(write_some))).await?;
     Ok(())
@@ -138,12 +151,14 @@ pub(crate) async fn store(
     transaction: Option<(i64, Fence)>,
 ) -> Result<Vec<i16>, Fault> {
     let (service, context) = (caller.service(), admit(caller, USE, group).await?);
-    let is_unknown = |it: &Offset| service.log(&context, &it.topic).is_err();
-    if offsets.iter().any(is_unknown) {
-        service.catch_up(&context).await?;
-    }
+    let mut is_current = false;
     let (mut codes, mut valid) = (Vec::new(), BTreeMap::new());
     for offset in offsets {
+        consume_budget().await;
+        if !is_current && service.log(&context, &offset.topic).is_err() {
+            service.catch_up(&context).await?;
+            is_current = true;
+        }
         let check = || {
             caller::permit(&context, Permission::Consume, &offset.topic)?;
             let log = service.log(
@@ -192,8 +207,17 @@ pub(crate) async fn resolve(
     fence: Fence,
 ) -> Result<(), Fault> {
     let (from, to) = (pending(group, Some(producer)), committed(group));
-    write(service, context, &read(service, context, &from)?, (commits.then_some(&to), Some(&from)), &[fence])
-        .await
+    let mut offsets = read(service, context, &from).await?;
+    for offset in &mut offsets {
+        consume_budget().await;
+        // As in Kafka, the offset that was sent last counts, even if its transaction ends first.
+        let key = offset.key(&to);
+        let current = service.ledger_entry(context, &key)?.and_then(|entry| Offset::of(&entry));
+        if let Some(later) = current.filter(|it| it.version > offset.version) {
+            *offset = later;
+        }
+    }
+    write(service, context, &offsets, (commits.then_some(&to), Some(&from)), &[fence]).await
 }
 
 /// The code of each offset, or the same for all.
@@ -203,7 +227,9 @@ pub(crate) fn codes(stored: Result<Vec<i16>, Fault>) -> impl FnMut() -> i16 {
     move || each.next().unwrap_or(for_all)
 }
 
-pub(crate) async fn commit(caller: &Caller, request: OffsetCommitRequest) -> OffsetCommitResponse {
+async fn store_request(caller: &Caller, request: &OffsetCommitRequest) -> Result<Vec<i16>, Fault> {
+    let counts = Vec::from_iter(request.topics.iter().map(|it| (it.name.as_str(), it.partitions.len())));
+    caller.spend_on_partitions(counts).await?;
     let mut offsets = Vec::new();
     for topic in &request.topics {
         offsets.extend(topic.partitions.iter().map(|it| {
@@ -218,8 +244,11 @@ pub(crate) async fn commit(caller: &Caller, request: OffsetCommitRequest) -> Off
     let (generation, instance) =
         (request.generation_id_or_member_epoch, request.group_instance_id.as_deref());
     let by = Committer { generation, member: &request.member_id, instance, is_transactional: false };
-    let (mut next, mut topics) =
-        (codes(store(caller, (&request.group_id, by), offsets, None).await), Vec::new());
+    store(caller, (&request.group_id, by), offsets, None).await
+}
+
+pub(crate) async fn commit(caller: &Caller, request: OffsetCommitRequest) -> OffsetCommitResponse {
+    let (mut next, mut topics) = (codes(store_request(caller, &request).await), Vec::new());
     for topic in request.topics {
         let each = topic.partitions.iter().map(|it| {
             build!(OffsetCommitResponsePartition { partition_index: it.partition_index, error_code: next() })
@@ -240,11 +269,16 @@ async fn find(
 ) -> Result<Found, Fault> {
     let (service, context) = (caller.service(), caller.home().await?);
     permit(&context, LOOK, group)?;
+    let counts = Vec::from_iter(wanted.into_iter().flatten().map(|(topic, each)| (*topic, each.len())));
+    caller.spend_on_partitions(counts).await?;
     // First, so that an offset that is committed meanwhile is seen in one of the two places.
-    let unstable = if needs_stable { read(service, &context, &pending(group, None))? } else { Vec::new() };
+    let unstable =
+        if needs_stable { read(service, &context, &pending(group, None)).await? } else { Vec::new() };
     let unstable = BTreeSet::from_iter(unstable.into_iter().map(|it| (it.topic, it.partition)));
     let mut known = BTreeMap::new();
-    for offset in read(service, &context, &committed(group))? {
+    for offset in read(service, &context, &committed(group)).await? {
+        consume_budget().await;
+        caller.reserve(2 * (ITEM_BYTES + offset.topic.len() + offset.metadata.len()))?;
         if offset.is_current(service, &context)? {
             known.insert((offset.topic.clone(), offset.partition), offset);
         }
@@ -340,9 +374,12 @@ pub(crate) async fn delete(caller: &Caller, request: OffsetDeleteRequest) -> Off
     let delete = async {
         let (service, group) = (caller.service(), request.group_id.as_str());
         let context = admit(caller, USE, group).await?;
+        let counts = Vec::from_iter(request.topics.iter().map(|it| (it.name.as_str(), it.partitions.len())));
+        caller.spend_on_partitions(counts).await?;
         let ((in_use, fence), mut topics, mut offsets) =
             (with(&caller.gateway, &context, group, subscribed).await?, Vec::new(), BTreeMap::new());
         for topic in &request.topics {
+            consume_budget().await;
             let allowed = caller::permit(&context, Permission::Consume, &topic.name)
                 .and_then(|()| Ok(service.log(&context, &topic.name)?));
             let error_code = if in_use.contains(topic.name.as_str()) {

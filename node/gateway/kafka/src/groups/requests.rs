@@ -16,7 +16,7 @@ use super::state::{Live, Member, Protocol};
 use super::{USE, admit, with};
 use crate::caller::Caller;
 use crate::fault::{Fault, Told as _};
-use crate::limits::{ID_BYTES_MAX, SESSION_TIMEOUT_MS};
+use crate::limits::{ID_BYTES_MAX, MEMBERS_MAX, SESSION_TIMEOUT_MS};
 use crate::wire::text;
 
 /// Works on a group for one of its members.
@@ -33,13 +33,15 @@ pub(super) async fn as_member<T>(
 }
 
 /// A coordinator that loses its leadership drops its waiters.
-async fn answer<T>(waits: Result<Receiver<Result<T, Code>>, Fault>) -> Result<T, Fault> {
+async fn answer<T>(caller: &Caller, waits: Result<Receiver<Result<T, Code>>, Fault>) -> Result<T, Fault> {
+    // The other members have to be read meanwhile. What is left of the request is in the group's budget.
+    caller.usage.lock().request = None;
     Ok(waits?.await.unwrap_or(Err(Code::NotCoordinator))?)
 }
 
 pub(crate) async fn join(caller: &Caller, request: JoinGroupRequest) -> JoinGroupResponse {
     let (instance, is_new) =
-        (request.group_instance_id.map(|it| it.to_string()), request.member_id.is_empty());
+        (request.group_instance_id.as_deref().map(str::to_owned), request.member_id.is_empty());
     let made_up = || {
         let unique = uuid::Uuid::from_bytes(caller.service().random_id());
         format!("{}-{unique}", instance.as_ref().unwrap_or(&caller.client_id))
@@ -53,6 +55,7 @@ pub(crate) async fn join(caller: &Caller, request: JoinGroupRequest) -> JoinGrou
     let member = Member {
         instance,
         client_id: caller.client_id.clone(),
+        host: caller.peer.host.clone(),
         session_ms: session_ms as u32,
         rebalance_ms: if rebalance_ms < 0 { session_ms } else { rebalance_ms } as u32,
         protocols: protocols.collect(),
@@ -65,13 +68,19 @@ pub(crate) async fn join(caller: &Caller, request: JoinGroupRequest) -> JoinGrou
         protocol_type: request.protocol_type.to_string(),
         version: caller.version,
     };
+    let protocol_type = Some(text(&request.protocol_type));
+    let group = request.group_id.to_string();
+    let given_id = request.member_id.to_string();
+    drop(request);
     let joined = match () {
         () if !SESSION_TIMEOUT_MS.contains(&session_ms) => Err(Code::InvalidSessionTimeout.into()),
-        () if id.len() > ID_BYTES_MAX || request.protocols.len() > 64 => Err(Code::InvalidRequest.into()),
-        () => answer(as_member(caller, &request.group_id, |live| live.join(join)).await).await,
+        () if id.len().max(join.protocol_type.len()) > ID_BYTES_MAX || join.member.protocols.len() > 64 => {
+            Err(Code::InvalidRequest.into())
+        }
+        () => answer(caller, as_member(caller, &group, |live| live.join(join)).await).await,
     };
     let error_code = joined.code();
-    let member = if error_code == Code::MemberIdRequired.code() { id } else { request.member_id.to_string() };
+    let member = if error_code == Code::MemberIdRequired.code() { id } else { given_id };
     let joined = joined.unwrap_or_else(|_| Joined { member, generation: -1, ..Joined::default() });
     let listed = |(id, instance, metadata): (String, Option<String>, _)| {
         build!(JoinGroupResponseMember {
@@ -83,7 +92,7 @@ pub(crate) async fn join(caller: &Caller, request: JoinGroupRequest) -> JoinGrou
     build!(JoinGroupResponse {
         error_code,
         generation_id: joined.generation,
-        protocol_type: Some(request.protocol_type),
+        protocol_type,
         protocol_name: Some(joined.protocol.into()),
         leader: joined.leader.into(),
         skip_assignment: joined.skips_assignment,
@@ -107,7 +116,9 @@ pub(crate) async fn sync(caller: &Caller, request: SyncGroupRequest) -> SyncGrou
         let assignments = request.assignments.iter().map(|it| (it.member_id.as_str(), &it.assignment[..]));
         live.sync(&request.member_id, assignments.collect())
     });
-    let synced = answer(waits.await).await;
+    let waits = waits.await;
+    drop(request);
+    let synced = answer(caller, waits).await;
     let (error_code, assignment) = (synced.code(), synced.unwrap_or_default());
     build!(SyncGroupResponse { error_code, protocol_type: protocol.0, protocol_name: protocol.1, assignment })
 }
@@ -125,6 +136,9 @@ pub(crate) async fn leave(caller: &Caller, request: LeaveGroupRequest) -> LeaveG
     } else {
         request.members
     };
+    if all.len() > MEMBERS_MAX {
+        return build!(LeaveGroupResponse { error_code: Code::InvalidRequest.code() });
+    }
     let left = as_member(caller, &request.group_id, |live| {
         let leave = |one: MemberIdentity| {
             let error_code = live.leave(&one.member_id, one.group_instance_id.as_deref()).code();

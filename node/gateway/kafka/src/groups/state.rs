@@ -60,6 +60,16 @@ pub(super) struct Group {
     /// The topics in which a share group has created its subscription.
     #[prost(string, repeated, tag = "12")]
     pub(super) shared: Vec<String>,
+    /// By topic: which subscription that was. Older releases did not store it.
+    #[prost(btree_map = "string, message", tag = "13")]
+    pub(super) created: BTreeMap<String, Created>,
+}
+
+/// See [`quorate_machine::read::sub_identity`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Created {
+    #[prost(uint64, repeated, tag = "1")]
+    pub(super) identity: Vec<u64>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -98,6 +108,9 @@ pub(super) struct Member {
     pub(super) assigned: Vec<Partition>,
     #[prost(message, repeated, tag = "15")]
     pub(super) revoking: Vec<Partition>,
+    /// Of any kind.
+    #[prost(string, tag = "16")]
+    pub(super) host: String,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -1,6 +1,6 @@
 //! Fetch. The gateway leaves out aborted records itself, and has no fetch sessions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::{Either, select, select_all};
@@ -8,63 +8,100 @@ use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
-use quorate_machine::read::{LogBounds, Wanted};
+use quorate_machine::read::{LogBounds, Records, Wanted};
+use quorate_node::service::Context;
 use quorate_node::service::logs::Watch;
-use quorate_node::service::{Context, Service};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::caller::Caller;
+use crate::cluster::Topic;
 use crate::fault::{Fault, Told as _};
-use crate::limits::{FETCH_BYTES_MAX, FETCH_WAIT_MAX, REQUEST_PARTITIONS_MAX};
+use crate::limits::{FETCH_BYTES_MAX, FETCH_WAIT_MAX, ITEM_BYTES, REQUEST_PARTITIONS_MAX};
+use crate::topics::names_in_replicas;
 use crate::topics::settings::Configs;
 use crate::wire::encode::{Writer, messages};
+use crate::wire::{message_sets, topic_name};
 
 /// A fetch that has too little so far reads again at most this often.
 const REREAD_AFTER: Duration = Duration::from_millis(10);
 
-type Source = Result<(Context, Watch), Fault>;
+/// How often a fetch reads that got no watch, or no memory to wait.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The reads of one fetch within a gap of a partition.
+const GAP_READS_MAX: usize = 32;
+/// The first version with topic ids.
+const BY_ID: i16 = 13;
+/// Clients that send an older version may take a commit marker for a record.
+const SKIPS_MARKERS: i16 = 11;
 
-pub(crate) async fn fetch(caller: &Caller, request: FetchRequest) -> FetchResponse {
+type Source = Result<(Context, Option<Watch>), Fault>;
+
+/// Finds each partition of the request, and fills in the names of its topics.
+async fn find_sources(caller: &Caller, request: &mut FetchRequest) -> Vec<Source> {
+    let is_by_id = caller.version >= BY_ID;
+    let ids = request
+        .topics
+        .iter()
+        .filter(|_| is_by_id)
+        .filter_map(|it| Some((it.topic_id, it.partitions.first()?.partition)));
+    let names = names_in_replicas(caller, Vec::from_iter(ids)).await;
+    let mut partitions = caller.partitions(true);
+    let mut sources = Vec::new();
+    for topic in &mut request.topics {
+        names.get(&topic.topic_id).inspect(|name| topic.topic = topic_name(name));
+        for one in &topic.partitions {
+            let found = match sources.len() {
+                REQUEST_PARTITIONS_MAX.. => Err(Code::InvalidRequest.into()),
+                _ if is_by_id && topic.topic.is_empty() => Err(Code::UnknownTopicId.into()),
+                _ => partitions.find_once(&topic.topic, one.partition).await,
+            };
+            sources.push(match found {
+                Ok((_, log)) if is_by_id && Topic::of(&log).id() != topic.topic_id => {
+                    Err(Code::UnknownTopicId.into())
+                }
+                found => {
+                    found.map(|(context, log)| (context.clone(), caller.service().watch_log(&context, &log)))
+                }
+            });
+        }
+    }
+    sources
+}
+
+pub(crate) async fn fetch(caller: &Caller, mut request: FetchRequest) -> FetchResponse {
     if request.session_id != 0 {
         return build!(FetchResponse { error_code: Code::FetchSessionIdNotFound.code() });
     }
     let mut deadline =
         Instant::now() + FETCH_WAIT_MAX.min(Duration::from_millis(request.max_wait_ms.max(0) as u64));
-    let (service, mut partitions, mut sources) =
-        (caller.service(), caller.partitions(true), Vec::<Source>::new());
-    let mut named = BTreeSet::new();
-    for topic in &request.topics {
-        for one in &topic.partitions {
-            tokio::task::coop::consume_budget().await;
-            let found = match sources.len() {
-                ..REQUEST_PARTITIONS_MAX if named.insert((&topic.topic, one.partition)) => {
-                    partitions.find(&topic.topic, one.partition).await
-                }
-                _ => Err(Code::InvalidRequest.into()),
-            };
-            sources.push(
-                found.and_then(|(context, log)| Ok((context.clone(), service.watch_log(&context, &log)?))),
-            );
-        }
-    }
+    let service = caller.service();
+    let sources = find_sources(caller, &mut request).await;
+    let may_wait = caller.park();
     let mut shards = BTreeMap::new();
     shards.extend(sources.iter().flatten().map(|(context, _)| (context.shard(), context)));
-    let owner = shards.values().next().map_or("", |context| context.owner());
+    let owner = shards.values().next().map_or(&*caller.owner, |context| context.owner());
     loop {
         // Before the read, so that no change is missed.
-        let changes = Vec::from_iter(sources.iter().flatten().map(|(_, watch)| Box::pin(watch.changed())));
+        let changes = Vec::from_iter(
+            sources.iter().flatten().flat_map(|(_, watch)| watch).map(|it| Box::pin(it.changed())),
+        );
         let read = || {
-            let (response, bytes, has_failed) = read_all(service, &request, &sources);
+            let (response, bytes, has_failed) = read_all(caller, &request, &sources);
             // The response is copied once more when it is encoded.
-            ((response, bytes, has_failed), 2 * bytes)
+            ((response, bytes, has_failed), 2 * bytes + ITEM_BYTES * (sources.len() + request.topics.len()))
         };
         let ((response, bytes, has_failed), permit) = service.within_send_budget(owner, read).await;
         let is_enough = bytes >= (request.min_bytes.max(0) as usize).min(FETCH_BYTES_MAX / 2);
-        if is_enough || has_failed || changes.is_empty() || Instant::now() >= deadline {
+        let is_due = is_enough || has_failed || sources.is_empty() || Instant::now() >= deadline;
+        if is_due || !may_wait {
             caller.permits.lock().extend(permit);
-            return response;
+            return response.with_throttle_time_ms(if is_due { 0 } else { caller.throttle(POLL_INTERVAL) });
         }
         drop((response, permit));
+        if changes.len() < sources.len() {
+            sleep_until(deadline.min(Instant::now() + POLL_INTERVAL)).await;
+            continue;
+        }
         if bytes > 0 {
             sleep_until(deadline.min(Instant::now() + REREAD_AFTER)).await;
         }
@@ -78,7 +115,7 @@ pub(crate) async fn fetch(caller: &Caller, request: FetchRequest) -> FetchRespon
 }
 
 /// Returns the response, the size of its records, and whether a partition has an error.
-fn read_all(service: &Service, request: &FetchRequest, sources: &[Source]) -> (FetchResponse, usize, bool) {
+fn read_all(caller: &Caller, request: &FetchRequest, sources: &[Source]) -> (FetchResponse, usize, bool) {
     let (mut sources, mut bytes, mut has_failed) = (sources.iter(), 0, false);
     let (bytes_max, is_committed) =
         (FETCH_BYTES_MAX.min(request.max_bytes.max(0) as usize), request.isolation_level == 1);
@@ -89,7 +126,7 @@ fn read_all(service: &Service, request: &FetchRequest, sources: &[Source]) -> (F
             let bytes_max = bytes_max.saturating_sub(bytes).min(one.partition_max_bytes.max(0) as usize);
             let wanted = Wanted { bytes_max, needs_one: bytes == 0, is_committed, ..Wanted::default() };
             let source = source.as_ref().map_err(Clone::clone);
-            let read = source.and_then(|(context, _)| read(service, (context, &topic.topic), one, wanted));
+            let read = source.and_then(|(context, _)| read(caller, (context, &topic.topic), one, wanted));
             let read = read.map_err(Fault::of_read);
             let (partition_index, error_code) = (one.partition, read.code());
             let offset =
@@ -105,27 +142,63 @@ fn read_all(service: &Service, request: &FetchRequest, sources: &[Source]) -> (F
                 records: Some(records),
             }));
         }
-        responses.push(build!(FetchableTopicResponse { topic: topic.topic.clone(), partitions }));
+        responses.push(build!(FetchableTopicResponse {
+            topic: topic.topic.clone(),
+            topic_id: topic.topic_id,
+            partitions
+        }));
     }
     (build!(FetchResponse { responses }), bytes, has_failed)
 }
 
 fn read(
-    service: &Service,
+    caller: &Caller,
     (context, topic): (&Context, &str),
     asked: &FetchPartition,
     wanted: Wanted,
 ) -> Result<(LogBounds, bytes::Bytes), Fault> {
+    let service = caller.service();
     service.term(context)?;
     let offset = u64::try_from(asked.fetch_offset).map_err(|_| Code::OffsetOutOfRange)?;
-    let records = service.records(context, topic, Wanted { offset, ..wanted })?;
+    let skips_markers = wanted.is_committed || caller.version >= SKIPS_MARKERS;
+    let mut records = service.records(context, topic, Wanted { offset, ..wanted })?;
+    // Other clients pass a long gap only with the record after it.
+    let mut from = offset;
+    for _ in 0..if skips_markers || !wanted.needs_one { 0 } else { GAP_READS_MAX } {
+        if !records.stretches.is_empty() || std::mem::replace(&mut from, records.next) == records.next {
+            break;
+        }
+        records = service.records(context, topic, Wanted { offset: from, ..wanted })?;
+    }
     // After the records, so that none of them is beyond these bounds.
     let log = service.log(context, topic)?;
+    if caller.version < 4 {
+        return Ok((log.bounds, message_set(&records, u8::from(caller.version >= 2), wanted.bytes_max)));
+    }
     let bytes = records.stretches.iter().map(|it| it.messages.len() + 4 * it.lengths.len()).sum();
     let mut writer = Writer::new(bytes, Configs::of(&log).has_append_times());
     for stretch in &records.stretches {
         messages(stretch).for_each(|(offset, message)| writer.push(offset, stretch.published_at_ms, message));
     }
-    writer.skip_to(offset, records.next);
+    let is_at_end = records.next >= if wanted.is_committed { log.bounds.stable } else { log.bounds.end };
+    let is_stuck = wanted.needs_one && records.stretches.is_empty() && records.next > from && !is_at_end;
+    if is_stuck || is_at_end && skips_markers {
+        writer.skip_to(offset, records.next);
+    }
     Ok((log.bounds, writer.finish()))
+}
+
+/// These formats take more space than stored messages, so the limit applies again.
+fn message_set(records: &Records, format: u8, bytes_max: usize) -> bytes::Bytes {
+    let mut set = Vec::new();
+    for stretch in &records.stretches {
+        for (offset, message) in messages(stretch) {
+            if set.is_empty() || set.len() + message.len() < bytes_max {
+                message_sets::write(&mut set, format, offset, stretch.published_at_ms, message);
+            } else {
+                return set.into();
+            }
+        }
+    }
+    set.into()
 }

@@ -3,6 +3,7 @@
 pub(crate) mod fetch;
 pub(crate) mod offsets;
 pub(crate) mod produce;
+pub(crate) mod sizes;
 pub(crate) mod unconfirmed;
 
 /// Committed records are never truncated, so clients have no use for a changing epoch. A Raft term would also

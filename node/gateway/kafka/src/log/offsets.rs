@@ -15,7 +15,7 @@ use kafka_protocol::messages::{
     OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
 };
 use quorate_machine::read::{LogInfo, Wanted};
-use quorate_node::service::{Context, Service};
+use quorate_node::service::Context;
 
 use super::LEADER_EPOCH;
 use crate::caller::Caller;
@@ -26,6 +26,8 @@ use crate::wire::encode::{Record, messages};
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const LATEST_TIME: i64 = -3;
+const EARLIEST_LOCAL: i64 = -4;
+const LATEST_TIERED: i64 = -5;
 /// A search reads this much before other tasks get a turn.
 const PAGE_BYTES: usize = 256 << 10;
 
@@ -36,15 +38,15 @@ pub(crate) async fn list(caller: &Caller, request: ListOffsetsRequest) -> ListOf
         let mut partitions = Vec::new();
         for one in topic.partitions {
             let find = async {
-                let (context, log) = led.find(&topic.name, one.partition_index).await?;
+                let (context, log) = led.find_once(&topic.name, one.partition_index).await?;
                 match one.timestamp {
-                    EARLIEST => Ok((-1, log.bounds.start.cast_signed())),
+                    EARLIEST | EARLIEST_LOCAL => Ok((-1, log.bounds.start.cast_signed())),
                     LATEST => {
                         Ok((-1, if is_committed { log.bounds.stable } else { log.bounds.end }.cast_signed()))
                     }
-                    time @ (LATEST_TIME | 0..) => {
-                        search(caller.service(), (&context, &log), time, is_committed).await
-                    }
+                    LATEST_TIME => latest(caller, (&context, &log), is_committed).await,
+                    LATEST_TIERED => Ok((-1, -1)),
+                    time @ 0.. => search(caller, (&context, &log), time, is_committed).await,
                     _ => Err(Code::UnsupportedVersion.into()),
                 }
             };
@@ -65,13 +67,29 @@ pub(crate) async fn list(caller: &Caller, request: ListOffsetsRequest) -> ListOf
     build!(ListOffsetsResponse { topics })
 }
 
+/// A log knows its latest time, so it is read only if that record was deleted or aborted.
+async fn latest(
+    caller: &Caller,
+    source: (&Context, &LogInfo),
+    is_committed: bool,
+) -> Result<(i64, i64), Fault> {
+    if source.1.settings.is_some()
+        && let found @ (_, 0..) =
+            search(caller, source, source.1.latest_ms.cast_signed(), is_committed).await?
+    {
+        return Ok(found);
+    }
+    search(caller, source, LATEST_TIME, is_committed).await
+}
+
 /// The time and offset of the first record from a time on, or of the first with the latest time.
 async fn search(
-    service: &Service,
+    caller: &Caller,
     (context, log): (&Context, &LogInfo),
     time: i64,
     is_committed: bool,
 ) -> Result<(i64, i64), Fault> {
+    let service = caller.service();
     let (mut from_time_ms, mut found) = (time.max(0).cast_unsigned(), (-1, -1));
     // The records of an ordinary queue may have event times that its index lacks.
     let mut offset = if log.settings.is_some() {
@@ -80,6 +98,8 @@ async fn search(
         log.bounds.start
     };
     while offset < log.bounds.end {
+        tokio::task::yield_now().await;
+        caller.spend(1).await?;
         let wanted = Wanted { offset, bytes_max: PAGE_BYTES, needs_one: true, is_committed, from_time_ms };
         let records = match service.records(context, &log.name, wanted).map_err(Fault::from) {
             // Retention has overtaken the search. Clients retry this code.
@@ -100,7 +120,6 @@ async fn search(
         if std::mem::replace(&mut offset, records.next) == records.next {
             break;
         }
-        tokio::task::yield_now().await;
     }
     Ok(found)
 }
@@ -130,7 +149,7 @@ pub(crate) async fn delete_records(caller: &Caller, request: DeleteRecordsReques
         let mut partitions = Vec::new();
         for one in topic.partitions {
             let trim = async {
-                let (context, log) = led.find(&topic.name, one.partition_index).await?;
+                let (context, log) = led.find_once(&topic.name, one.partition_index).await?;
                 if log.settings.is_none() || !Configs::of(&log).has_policy("delete") {
                     return Err(Code::PolicyViolation.into());
                 }

@@ -1,6 +1,7 @@
 //! Produce. Whatever `acks` says, a batch is confirmed once a majority has synced it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -12,17 +13,18 @@ use kafka_protocol::messages::produce_response::{
 use quorate_machine::command::{Permission, Sequence};
 use quorate_machine::reply::Appended;
 use quorate_node::service::Context;
+use quorate_node::service::error::CommandError;
 use quorate_terms::limits::QUEUE_NAME_BYTES_MAX;
 
 use super::unconfirmed::Unconfirmed;
 use crate::caller::{Caller, Partitions, permit};
 use crate::connection::dispatch::{Head, Response};
 use crate::fault::{Fault, Told as _};
-use crate::limits::DECOMPRESSED_BYTES_MAX;
+use crate::limits::{DECOMPRESSED_BYTES_MAX, ITEM_BYTES, SMALL_BYTES_MAX, THROTTLE_MAX};
 use crate::topics::settings::Configs;
 use crate::transactions;
 use crate::wire::decode::Batch;
-use crate::wire::{self, topic_name};
+use crate::wire::{self, message_sets, topic_name};
 
 /// The first offset, the time if the topic uses the broker's, and the start of the log.
 type Stored = Result<(i64, i64, i64), Fault>;
@@ -34,7 +36,15 @@ pub(crate) async fn start(
     head: Head,
     body: &[u8],
 ) -> Option<BoxFuture<'static, Option<Response>>> {
-    let request = wire::produce::request(body, caller.version).filter(|_| caller.version >= 3)?;
+    let request = wire::produce::request(body, caller.version)?;
+    let items: usize = request.topics.iter().map(|(_, batches)| 1 + batches.len()).sum();
+    let response_bytes =
+        4 * ITEM_BYTES * items + request.topics.iter().map(|(name, _)| 2 * name.len()).sum::<usize>();
+    if response_bytes > SMALL_BYTES_MAX {
+        // Responses need no further memory to leave, so this cannot deadlock.
+        let permit = caller.gateway.responses.share(&*caller.owner).acquire(response_bytes).await;
+        caller.usage.lock().memory.push(permit);
+    }
     let mut start = Start {
         caller,
         transactional_id: request.transactional_id,
@@ -54,6 +64,8 @@ pub(crate) async fn start(
         }
         topics.push((topic_name(topic), pending));
     }
+    let throttle_time_ms = caller.throttle(Duration::ZERO);
+    let memory = std::mem::take(&mut caller.usage.lock().memory);
     Some(Box::pin(async move {
         let (mut responses, mut has_failed) = (Vec::new(), false);
         for (name, pending) in topics {
@@ -61,29 +73,34 @@ pub(crate) async fn start(
             for (index, stored) in pending {
                 let stored = stored.await;
                 has_failed |= stored.is_err();
-                let (error_code, error_message) = (stored.code(), stored.message());
-                let records = stored.as_ref().err().into_iter().flat_map(|fault| &fault.records);
-                let record_errors =
-                    records.map(|at| build!(BatchIndexAndErrorMessage { batch_index: *at })).collect();
-                let (base_offset, log_append_time_ms, log_start_offset) = stored.unwrap_or((-1, -1, -1));
-                partition_responses.push(build!(PartitionProduceResponse {
-                    index,
-                    error_code,
-                    error_message,
-                    base_offset,
-                    log_append_time_ms,
-                    log_start_offset,
-                    record_errors,
-                }));
+                partition_responses.push(answer(index, stored));
             }
             responses.push(build!(TopicProduceResponse { name, partition_responses }));
         }
-        match acks {
+        if acks == 0 {
             // Closing the connection is the only way to tell such a producer.
-            0 => (!has_failed).then(Response::default),
-            _ => head.respond(&build!(ProduceResponse { responses })),
+            return (!has_failed).then(Response::default);
         }
+        let mut response = head.respond(&build!(ProduceResponse { responses, throttle_time_ms }))?;
+        response.memory = memory;
+        Some(response)
     }))
+}
+
+fn answer(index: i32, stored: Stored) -> PartitionProduceResponse {
+    let (error_code, error_message) = (stored.code(), stored.message());
+    let records = stored.as_ref().err().into_iter().flat_map(|fault| &fault.records);
+    let record_errors = records.map(|at| build!(BatchIndexAndErrorMessage { batch_index: *at })).collect();
+    let (base_offset, log_append_time_ms, log_start_offset) = stored.unwrap_or((-1, -1, -1));
+    build!(PartitionProduceResponse {
+        index,
+        error_code,
+        error_message,
+        base_offset,
+        log_append_time_ms,
+        log_start_offset,
+        record_errors,
+    })
 }
 
 struct Start<'a> {
@@ -98,7 +115,8 @@ struct Start<'a> {
 impl Start<'_> {
     async fn append(&mut self, topic: &str, partition: i32, bytes: &[u8]) -> BoxFuture<'static, Stored> {
         // No topic has a longer name, and the connection would keep it in memory.
-        let sequence = wire::decode::sequence(bytes).filter(|_| topic.len() <= QUEUE_NAME_BYTES_MAX);
+        let sequence = wire::decode::sequence(bytes)
+            .filter(|_| topic.len() <= QUEUE_NAME_BYTES_MAX && !message_sets::is_one(bytes));
         let batch = sequence.map(|Sequence { producer, epoch, first, .. }| {
             ((topic.to_owned(), partition, producer, epoch), first)
         });
@@ -115,7 +133,9 @@ impl Start<'_> {
     }
 
     async fn decode(&mut self, context: &Context, bytes: &[u8], keeps_times: bool) -> Result<Batch, Fault> {
-        let (is_compressed, is_transactional) = wire::decode::claims(bytes);
+        let is_old = self.caller.version < 3 && message_sets::is_one(bytes);
+        let (is_compressed, is_transactional) =
+            if is_old { (true, false) } else { wire::decode::claims(bytes) };
         if is_transactional {
             transactions::requests::permit(context, &[Permission::Publish], self.transactional_id)
                 .map_err(|fault| Fault { code: Code::TransactionalIdAuthorizationFailed, ..fault })?;
@@ -124,8 +144,11 @@ impl Start<'_> {
             return wire::decode::batch(bytes, keeps_times, &mut self.budget);
         }
         // A few bytes can cost much time, so a namespace gets only its share of the threads.
-        let _thread = self.caller.gateway.decompressors.share(context.owner()).acquire(1).await;
-        let batch = wire::decode::batch(bytes, keeps_times, &mut self.budget);
+        let _thread = self.caller.gateway.threads.share(context.owner()).acquire(1).await;
+        let converted = is_old.then(|| message_sets::to_batch(bytes, &mut self.budget)).transpose();
+        let batch = converted.and_then(|it| {
+            wire::decode::batch(it.as_deref().unwrap_or(bytes), keeps_times, &mut self.budget)
+        });
         tokio::task::yield_now().await;
         batch
     }
@@ -151,19 +174,25 @@ impl Start<'_> {
         let mut batch = self.decode(&context, bytes, !has_append_times).await?;
         if configs.has_policy("compact") && batch.append.lacks_keys {
             let fault = Fault::new(Code::InvalidRecord, "a record of a compacted topic needs a key");
-            return Err(Fault { records: batch.keyless, ..fault });
+            let has_memory = self.caller.reserve(batch.keyless.len() * ITEM_BYTES).is_ok();
+            return Err(if has_memory { Fault { records: batch.keyless, ..fault } } else { fault });
         }
         let now_ms = service.time_ms(&context).cast_signed();
         let is_early =
-            now_ms.saturating_sub(batch.times.0) > configs.number("message.timestamp.before.max.ms");
-        let is_late = batch.times.1.saturating_sub(now_ms) > configs.number("message.timestamp.after.max.ms");
+            now_ms.saturating_sub(batch.times.0) > configs.time_limit("message.timestamp.before.max.ms");
+        let is_late =
+            batch.times.1.saturating_sub(now_ms) > configs.time_limit("message.timestamp.after.max.ms");
         if (is_early && batch.times.0 != -1 || is_late) && !has_append_times {
             return Err(Fault::new(
                 Code::InvalidTimestamp,
                 "a timestamp is outside the range that the topic allows",
             ));
         }
+        let pause = service.charge_publish(&context, batch.append.lengths.len() as u64, THROTTLE_MAX);
+        self.caller.throttle(*pause.as_ref().unwrap_or(&THROTTLE_MAX));
+        pause.map_err(CommandError::from)?;
         batch.append.queue = topic.into();
+        batch.append.sent_bytes = Some(bytes.len() as u32);
         if let Some(sequence) = &mut batch.append.sequence {
             let id = sequence.is_transactional.then_some(self.transactional_id);
             (sequence.follows, sequence.owner) = (follows, transactions::owner(&context, id));

@@ -6,7 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use futures::future::{join_all, select_all};
+use futures::StreamExt as _;
+use futures::future::select_all;
+use futures::stream::FuturesUnordered;
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::{
     GroupId, ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,
@@ -14,6 +16,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use quorate_machine::command::{CreateSub, LogConfig, OnExhausted, Settings, Start, StartKind};
+use quorate_node::service::error::QueryError;
 use quorate_node::service::{Context, Service};
 use quorate_terms::limits::NAME_BYTES_MAX;
 use tokio::time::{Instant, timeout_at};
@@ -26,6 +29,9 @@ use crate::topics::settings::{self, Configs};
 use crate::{groups, ledger};
 use partition::{Acks, Leases, Source};
 
+/// The partitions that a request acknowledges at once.
+const AT_ONCE: usize = 64;
+const BACKOFF_MS: u64 = 1;
 const OPENS: i32 = 0;
 const CLOSES: i32 = -1;
 /// A waiting fetch also looks for messages that become ready without a change of their queue. The interval
@@ -70,8 +76,8 @@ pub(crate) async fn subscribe(
     }
     let settings = Settings {
         lease_ms: configs.number("share.record.lock.duration.ms") as u64,
-        backoff_first_ms: 1,
-        backoff_last_ms: 1,
+        backoff_first_ms: BACKOFF_MS,
+        backoff_last_ms: BACKOFF_MS,
         max_attempts: configs.number("share.delivery.count.limit") as u32,
         on_exhausted: OnExhausted::Park.into(),
         ..Settings::default()
@@ -87,20 +93,43 @@ pub(crate) async fn subscribe(
         .await?)
 }
 
+/// Deletes the subscription that a group has created, unless another has its name by now.
+pub(crate) async fn unsubscribe(
+    service: &Service,
+    context: &Context,
+    (group, topic): (&str, &str),
+    identity: Option<&[u64]>,
+) -> Result<(), Fault> {
+    let name = subscription(group);
+    let (settings, found) = match service.sub_identity(context, topic, &name) {
+        Err(QueryError::Refused(_)) => return Ok(()),
+        found => found?,
+    };
+    // For a group of an older release, only the unusual backoff tells.
+    if identity.map_or(settings.backoff_last_ms == BACKOFF_MS, |known| known == found) {
+        service.unshare_log(context, topic, &name).await?;
+    }
+    Ok(())
+}
+
 /// Takes the session out of its connection for one request.
 async fn enter(
     caller: &Caller,
     (group, member): (Option<&GroupId>, Option<&StrBytes>),
     epoch: i32,
+    partitions: usize,
 ) -> Result<Session, Fault> {
+    if partitions > REQUEST_PARTITIONS_MAX {
+        return Err(Fault::new(Code::InvalidRequest, "too many partitions"));
+    }
     let (group, member) =
         group.zip(member.filter(|it| it.len() <= ID_BYTES_MAX)).ok_or(Code::InvalidRequest)?;
     groups::permit(&caller.anywhere().await?, groups::USE, group)?;
     let is_own = |it: &Session| it.group == group.as_str() && it.member == member.as_str();
-    if epoch == OPENS && !caller.sessions.0.lock().as_ref().is_none_or(is_own) {
+    if epoch == OPENS && !caller.peer.share.0.lock().as_ref().is_none_or(is_own) {
         release_all(caller).await;
     }
-    let mut held = caller.sessions.0.lock();
+    let mut held = caller.peer.share.0.lock();
     match held.as_ref().filter(|it| is_own(it)).map(|it| it.epoch) {
         _ if epoch == OPENS => {
             let leases = held.take().map(|old| old.leases).unwrap_or_default();
@@ -121,7 +150,7 @@ async fn enter(
 }
 
 async fn leave(caller: &Caller, session: Session, epoch: i32) {
-    *caller.sessions.0.lock() = Some(session);
+    *caller.peer.share.0.lock() = Some(session);
     if epoch == CLOSES {
         release_all(caller).await;
     }
@@ -129,14 +158,12 @@ async fn leave(caller: &Caller, session: Session, epoch: i32) {
 
 /// Ends the connection's session, and returns its records to the group.
 pub(crate) async fn release_all(caller: &Caller) {
-    let Some(session) = caller.sessions.0.lock().take() else { return };
-    let sources = Source::find(caller, &session.group, session.leases.keys().copied()).await;
-    let release = |(source, mut leases): (Result<Source, Fault>, Leases)| async move {
-        let all = leases.keys().map(|offset| (*offset, *offset, vec![partition::RELEASE])).collect();
-        source?.acknowledge(caller.service(), &mut leases, &all).await
-    };
+    let Some(mut session) = caller.peer.share.0.lock().take() else { return };
+    let release =
+        |leases: &Leases| leases.keys().map(|offset| (*offset, *offset, vec![partition::RELEASE])).collect();
+    let all = session.leases.iter().map(|(key, leases)| (*key, release(leases))).collect();
     // What fails here is released when its lease ends.
-    join_all(Vec::from_iter(sources.into_values().zip(session.leases.into_values()).map(release))).await;
+    session.acknowledge(caller, all).await;
 }
 
 impl Session {
@@ -145,18 +172,24 @@ impl Session {
         caller: &Caller,
         acks: BTreeMap<Key, Acks>,
     ) -> BTreeMap<Key, Result<(), Fault>> {
-        let (sources, mut pending) =
-            (Source::find(caller, &self.group, acks.keys().copied()).await, Vec::new());
-        for ((key, source), acks) in sources.into_iter().zip(acks.into_values()) {
-            let mut leases = self.leases.remove(&key).unwrap_or_default();
-            pending.push(async move {
-                let done = async { source?.acknowledge(caller.service(), &mut leases, &acks).await }.await;
-                ((key, done), (key, leases))
-            });
+        let sources = Source::find(caller, &self.group, acks.keys().copied()).await;
+        let mut parts = sources.into_iter().zip(acks.into_values());
+        let mut pending = FuturesUnordered::new();
+        let mut results = BTreeMap::new();
+        loop {
+            for ((key, source), acks) in parts.by_ref().take(AT_ONCE - pending.len()) {
+                let mut leases = self.leases.remove(&key).unwrap_or_default();
+                pending.push(async move {
+                    let done =
+                        async { source?.acknowledge(caller.service(), &mut leases, &acks).await }.await;
+                    (key, done, leases)
+                });
+            }
+            let Some((key, done, leases)) = pending.next().await else { return results };
+            results.insert(key, done);
+            self.leases.extend((!leases.is_empty()).then_some((key, leases)));
+            tokio::task::coop::consume_budget().await;
         }
-        let (results, leases): (_, Vec<_>) = join_all(pending).await.into_iter().unzip();
-        self.leases.extend(leases);
-        results
     }
 
     /// Waits for records, and acquires them.
@@ -179,15 +212,18 @@ impl Session {
         let (mut count, mut bytes) =
             (request.max_records.max(0) as u32, FETCH_BYTES_MAX.min(request.max_bytes.max(0) as usize));
         let (mut found, mut interval) = (BTreeMap::new(), *LOOK_INTERVAL.start());
+        let may_wait = caller.park();
         while count > 0 && bytes > 0 && !sources.is_empty() {
-            let changes =
-                Vec::from_iter(sources.iter().flat_map(|it| &it.1).map(|it| Box::pin(it.watch.changed())));
+            let changes = Vec::from_iter(
+                sources.iter().flat_map(|it| &it.1).flat_map(|it| &it.watch).map(|it| Box::pin(it.changed())),
+            );
             for (key, source) in &sources {
                 if count == 0 || bytes == 0 {
                     break;
                 }
+                tokio::task::coop::consume_budget().await;
                 let leases = self.leases.entry(*key).or_default();
-                let room = (bytes, !found.values().any(Result::is_ok));
+                let room = (bytes, count == request.max_records as u32);
                 let acquired = async {
                     source
                         .as_ref()
@@ -202,6 +238,10 @@ impl Session {
                 }
             }
             if !found.is_empty() || Instant::now() >= deadline {
+                break;
+            }
+            if !may_wait || changes.len() < sources.len() {
+                caller.throttle(interval);
                 break;
             }
             let _ = timeout_at(deadline.min(Instant::now() + interval), select_all(changes)).await;
@@ -234,7 +274,8 @@ fn by_topic<T>(all: impl IntoIterator<Item = (Key, T)>) -> BTreeMap<Uuid, Vec<T>
 pub(crate) async fn fetch(caller: &Caller, request: ShareFetchRequest) -> ShareFetchResponse {
     let (epoch, mut acks) = (request.share_session_epoch, acks!(request));
     let mut session =
-        match enter(caller, (request.group_id.as_ref(), request.member_id.as_ref()), epoch).await {
+        match enter(caller, (request.group_id.as_ref(), request.member_id.as_ref()), epoch, acks.len()).await
+        {
             Ok(session) => session,
             Err(fault) => {
                 return build!(ShareFetchResponse {
@@ -245,7 +286,9 @@ pub(crate) async fn fetch(caller: &Caller, request: ShareFetchRequest) -> ShareF
         };
     session.wanted.extend(acks.keys().take(REQUEST_PARTITIONS_MAX.saturating_sub(session.wanted.len())));
     for topic in &request.forgotten_topics_data {
-        session.wanted.retain(|(id, index)| *id != topic.topic_id || !topic.partitions.contains(index));
+        for index in &topic.partitions {
+            session.wanted.remove(&(topic.topic_id, *index));
+        }
     }
     let new = |key: &Key| {
         build!(fetched::PartitionData { partition_index: key.1, records: Some(Default::default()) })
@@ -281,12 +324,13 @@ pub(crate) async fn acknowledge(
     request: ShareAcknowledgeRequest,
 ) -> ShareAcknowledgeResponse {
     let acknowledge = async {
+        let acks = acks!(request);
         let epoch = Some(request.share_session_epoch)
             .filter(|it| *it != OPENS)
             .ok_or(Code::InvalidShareSessionEpoch)?;
         let mut session =
-            enter(caller, (request.group_id.as_ref(), request.member_id.as_ref()), epoch).await?;
-        let results = session.acknowledge(caller, acks!(request)).await;
+            enter(caller, (request.group_id.as_ref(), request.member_id.as_ref()), epoch, acks.len()).await?;
+        let results = session.acknowledge(caller, acks).await;
         leave(caller, session, epoch).await;
         Ok::<_, Fault>(results)
     };

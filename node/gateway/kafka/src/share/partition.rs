@@ -13,7 +13,7 @@ use quorate_machine::limits::SETTLE_RANGES_MAX;
 use quorate_machine::read::LogInfo;
 use quorate_node::service::error::{CommandError, QueryError};
 use quorate_node::service::logs::Watch;
-use quorate_node::service::receive::{COUNT_MAX, Receive, Received};
+use quorate_node::service::receive::{COUNT_MAX, Encode, Receive, Received};
 use quorate_node::service::settle::Range;
 use quorate_node::service::{Context, Service};
 use tokio::time::Instant;
@@ -22,7 +22,7 @@ use super::{Key, subscription};
 use crate::caller::Caller;
 use crate::cluster::Topic;
 use crate::fault::Fault;
-use crate::topics::names_of;
+use crate::topics::names_in_replicas;
 use crate::topics::settings::Configs;
 use crate::wire::encode::Writer;
 
@@ -41,7 +41,7 @@ pub(super) struct Source {
     context: Context,
     log: LogInfo,
     subscription: String,
-    pub(super) watch: Watch,
+    pub(super) watch: Option<Watch>,
 }
 
 #[derive(Default)]
@@ -59,7 +59,7 @@ impl Source {
         keys: impl Iterator<Item = Key>,
     ) -> BTreeMap<Key, Result<Self, Fault>> {
         let keys = Vec::from_iter(keys);
-        let names = names_of(caller, &Vec::from_iter(keys.iter().map(|key| key.0))).await;
+        let names = names_in_replicas(caller, keys.clone()).await;
         let (mut led, mut found) = (caller.partitions(false), BTreeMap::new());
         for key @ (topic, partition) in keys {
             let find = async {
@@ -69,7 +69,7 @@ impl Source {
                     return Err(Code::UnknownTopicId.into());
                 }
                 Ok(Self {
-                    watch: caller.service().watch_log(&context, &log)?,
+                    watch: caller.service().watch_log(&context, &log),
                     context,
                     log,
                     subscription: subscription(group),
@@ -95,27 +95,14 @@ impl Source {
             Ok(0) | Err(QueryError::Refused(_)) => return Ok(None),
             ready => ready.map(drop)?,
         }
-        let (base, has_append_times) = (self.log.bounds.base, Configs::of(&self.log).has_append_times());
-        let leased = Arc::new(Mutex::new((Vec::new(), 0)));
-        let noted = Arc::clone(&leased);
-        let encode = move |received: &Received| {
-            let mut all = Vec::from_iter(&received.deliveries);
-            all.sort_unstable_by_key(|it| it.position);
-            let (mut size, mut fitting) = (0, 0);
-            for one in &all {
-                if size + one.message.len() > bytes && !(needs_one && fitting == 0) {
-                    break;
-                }
-                (size, fitting) = (size + one.message.len(), fitting + 1);
-            }
-            let mut writer = Writer::new(size, has_append_times);
-            all[..fitting]
-                .iter()
-                .for_each(|it| writer.push(it.position - base, it.published_at_ms, &it.message));
-            let each = all.iter().map(|it| (it.position, it.token, it.attempt, it.lease_left_ms));
-            *noted.lock() = (Vec::from_iter(each), fitting);
-            Ok::<_, CommandError>(writer.finish())
-        };
+        // With an earlier partition's send budget, waiting for more could deadlock.
+        let memory = caller.gateway.responses.share(&*caller.owner);
+        let reserved = if needs_one { None } else { memory.try_acquire(bytes) };
+        if !needs_one && reserved.is_none() {
+            return Ok(None);
+        }
+        let leased = Noted::default();
+        let encode = encoder(&self.log, (bytes, needs_one), Arc::clone(&leased));
         let name = member.chars().filter(char::is_ascii_graphic).take(64).collect();
         let wanted = Receive {
             queue,
@@ -123,15 +110,17 @@ impl Source {
             count: count.min(COUNT_MAX),
             bytes,
             name,
+            has_memory: !needs_one,
             ..Receive::default()
         };
-        let (records, permit) = service.receive(&self.context, wanted, Box::new(encode)).await?;
-        caller.permits.lock().extend(permit);
+        let (records, permit) = service.receive(&self.context, wanted, encode).await?;
+        caller.permits.lock().extend(permit.filter(|_| !records.is_empty()));
+        caller.usage.lock().memory.extend(reserved.map(|_| memory.charge(records.len())));
         let mut acquired = Acquired { records, ..Acquired::default() };
         let (mut leased, fitting) = std::mem::take(&mut *leased.lock());
         self.release(service, leased.split_off(fitting).into_iter().map(|it| (it.0, it.1))).await;
         for (position, token, attempt, left_ms) in leased {
-            let offset = (position - base).cast_signed();
+            let offset = (position - self.log.bounds.base).cast_signed();
             leases.insert(offset, (token, Instant::now() + Duration::from_millis(left_ms)));
             (acquired.count, acquired.lease_ms) = (acquired.count + 1, acquired.lease_ms.max(left_ms));
             let delivery_count = attempt.min(i16::MAX as u32) as i16;
@@ -176,6 +165,8 @@ impl Source {
         acks: &Acks,
     ) -> Result<(), Fault> {
         let (mut ranges, mut is_stale) = (BTreeMap::new(), false);
+        // Overlapping ranges would repeat the work.
+        let mut visits_left = 2 * leases.len();
         for (first, last, types) in acks {
             let count = last
                 .checked_sub(*first)
@@ -186,7 +177,9 @@ impl Source {
                 return Err(Code::InvalidRequest.into());
             }
             let gaps = types.iter().filter(|it| **it == GAP).count() * (count / types.len());
-            is_stale |= leases.range(first..=last).count() + gaps < count;
+            let held = leases.range(first..=last).count();
+            visits_left = visits_left.checked_sub(held).ok_or(Code::InvalidRequest)?;
+            is_stale |= held + gaps < count;
             for (offset, (first_token, _)) in leases.range(first..=last) {
                 // Quorate's own release counts no attempt, and a delay of 0 would mean the backoff.
                 let (outcome, delay_ms, reason) = match types[(offset - first) as usize % types.len()] {
@@ -220,4 +213,27 @@ impl Source {
         }
         if is_stale { Err(Code::InvalidRecordState.into()) } else { Ok(()) }
     }
+}
+
+/// The position, token, attempt and remaining time of each lease, and how many of them fit the response.
+type Noted = Arc<Mutex<(Vec<(u64, u64, u32, u64)>, usize)>>;
+
+fn encoder(log: &LogInfo, (bytes, needs_one): (usize, bool), noted: Noted) -> Encode {
+    let (base, has_append_times) = (log.bounds.base, Configs::of(log).has_append_times());
+    Box::new(move |received: &Received| {
+        let mut all = Vec::from_iter(&received.deliveries);
+        all.sort_unstable_by_key(|it| it.position);
+        let (mut size, mut fitting) = (0, 0);
+        for one in &all {
+            if size + one.message.len() > bytes && !(needs_one && fitting == 0) {
+                break;
+            }
+            (size, fitting) = (size + one.message.len(), fitting + 1);
+        }
+        let mut writer = Writer::new(size, has_append_times);
+        all[..fitting].iter().for_each(|it| writer.push(it.position - base, it.published_at_ms, &it.message));
+        let each = all.iter().map(|it| (it.position, it.token, it.attempt, it.lease_left_ms));
+        *noted.lock() = (Vec::from_iter(each), fitting);
+        Ok::<_, CommandError>(writer.finish())
+    })
 }

@@ -1,11 +1,11 @@
-//! Answers the ACL requests. Quorate's grants decide what a user may do.
+//! Answers the requests for ACLs and client quotas, which Quorate's grants and namespace quotas replace.
 
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
 use kafka_protocol::messages::delete_acls_response::DeleteAclsFilterResult;
 use kafka_protocol::messages::{
     CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse, DescribeAclsRequest,
-    DescribeAclsResponse,
+    DescribeAclsResponse, DescribeClientQuotasRequest, DescribeClientQuotasResponse,
 };
 
 use crate::caller::Caller;
@@ -25,4 +25,12 @@ pub(crate) async fn create(_: &Caller, request: CreateAclsRequest) -> CreateAcls
 pub(crate) async fn delete(_: &Caller, request: DeleteAclsRequest) -> DeleteAclsResponse {
     let refused = build!(DeleteAclsFilterResult { error_code: CODE, error_message: Some(ADVICE.into()) });
     build!(DeleteAclsResponse { filter_results: vec![refused; request.filters.len()] })
+}
+
+/// `kafka-configs` asks for them when it lists SCRAM credentials.
+pub(crate) async fn describe_quotas(
+    _: &Caller,
+    _: DescribeClientQuotasRequest,
+) -> DescribeClientQuotasResponse {
+    build!(DescribeClientQuotasResponse { error_message: None, entries: Some(Vec::new()) })
 }

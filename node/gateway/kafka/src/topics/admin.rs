@@ -1,6 +1,6 @@
 //! Creates and deletes topics, and adds partitions. The home's leader answers.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
@@ -22,41 +22,36 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::settings::{self, Configs};
+use super::withheld::Why;
 use super::{is_name, names_of};
 use crate::caller::{Caller, permit};
 use crate::cluster::{self, Topic};
 use crate::fault::{Fault, Told as _};
-use crate::limits::CALL_TIMEOUT;
+use crate::limits::{CALL_TIMEOUT, ITEM_BYTES};
 use crate::wire::{text, topic_name};
 
 const PLACEMENT: &str = "replicas cannot be assigned by hand: Quorate places its shards itself";
+
+/// The caller may create the topic, but not as it has asked.
+const REFUSALS: [Code; 5] = [
+    Code::InvalidConfig,
+    Code::InvalidPartitions,
+    Code::InvalidReplicaAssignment,
+    Code::InvalidReplicationFactor,
+    Code::PolicyViolation,
+];
 
 /// The topics of one request that are created or deleted at once.
 const AT_ONCE: usize = 32;
 /// A request waits no longer for its changes to reach all partitions.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// Clients that still use a deleted topic ask for it at once, which would create it again.
-const STAYS_DELETED_FOR: Duration = Duration::from_secs(3);
-
-/// When topics were deleted, with their namespaces and names. The oldest is first.
-#[derive(Default)]
-pub(crate) struct Deleted(parking_lot::Mutex<VecDeque<(Instant, String, String)>>);
-
-impl Deleted {
-    fn recent(&self) -> parking_lot::MutexGuard<'_, VecDeque<(Instant, String, String)>> {
-        let mut all = self.0.lock();
-        let old = all.partition_point(|it| it.0.elapsed() > STAYS_DELETED_FOR);
-        all.drain(..old);
-        all
-    }
-}
 
 fn deadline(timeout_ms: i32) -> Instant {
     Instant::now() + WAIT_MAX.min(Duration::from_millis(timeout_ms.max(0) as u64))
 }
 
 pub(crate) async fn create_by_default(caller: &Caller, name: &str) -> Result<(), Fault> {
-    if caller.gateway.deleted.recent().iter().any(|it| it.1 == caller.login.namespace && it.2 == name) {
+    if caller.gateway.withheld.contains(&caller.login.namespace, name) {
         return Err(Code::UnknownTopicOrPartition.into());
     }
     let topic = build!(CreatableTopic { name: topic_name(name), num_partitions: -1, replication_factor: -1 });
@@ -67,6 +62,9 @@ pub(crate) async fn create_topics(caller: &Caller, request: CreateTopicsRequest)
     let (how, widening) = ((request.validate_only, deadline(request.timeout_ms)), &Mutex::default());
     let one = |topic: CreatableTopic| async move {
         let created = create(caller, &topic, how, widening).await.map_err(Fault::of_controller);
+        if !request.validate_only && created.as_ref().is_err_and(|fault| REFUSALS.contains(&fault.code)) {
+            caller.gateway.withheld.add(&caller.login.namespace, &topic.name, Why::Refused);
+        }
         let (error_code, error_message) = (created.code(), created.message());
         let result = created.unwrap_or_default().with_name(topic.name).with_error_code(error_code);
         result.with_error_message(error_message)
@@ -82,6 +80,7 @@ async fn create(
     (only_validates, deadline): (bool, Instant),
     widening: &Mutex<()>,
 ) -> Result<CreatableTopicResult, Fault> {
+    caller.spend_on_change(0, &topic.name).await?;
     let (service, context, name) = (caller.service(), caller.home().await?, topic.name.as_str());
     if !is_name(name) {
         let rule = format!("a topic name has 1 to {QUEUE_NAME_BYTES_MAX} characters from a-z A-Z 0-9 . _ -");
@@ -109,6 +108,7 @@ async fn create(
         Some(LogConfig { name: it.name.to_string(), value: it.value.as_ref()?.to_string() })
     });
     let settings = settings::resolve(given.collect(), replicas as usize)?;
+    caller.reserve(settings::TOPIC.len() * ITEM_BYTES)?;
     let listed = |(name, value, is_set): (&str, &str, bool)| {
         let config_source = settings::source(is_set);
         build!(CreatableTopicConfigs { name: text(name), value: Some(text(value)), config_source })
@@ -183,6 +183,7 @@ async fn raise(
     topic: &CreatePartitionsTopic,
     (only_validates, deadline): (bool, Instant),
 ) -> Result<(), Fault> {
+    caller.spend_on_change(0, &topic.name).await?;
     let (service, context, partitions) = (caller.service(), caller.home().await?, count(topic.count)?);
     permit(&context, Permission::Manage, &topic.name)?;
     let before = service.log(&context, &topic.name)?.partitions;
@@ -222,13 +223,10 @@ pub(crate) async fn delete_topics(caller: &Caller, request: DeleteTopicsRequest)
             {
                 return Err(Code::UnknownTopicId.into());
             }
+            caller.spend_on_change(0, found).await?;
             permit(&context, Permission::Manage, found)?;
             if service.log(&context, found).is_ok() {
-                caller.gateway.deleted.recent().push_back((
-                    Instant::now(),
-                    caller.login.namespace.clone(),
-                    found.into(),
-                ));
+                caller.gateway.withheld.add(&caller.login.namespace, found, Why::Deleted);
             }
             let done = service.delete_queue(&context, found.into()).await;
             Ok(service.await_partitions(&context, (found, deadline), done).await?)

@@ -14,10 +14,11 @@ use quorate_machine::command::{LogConfig, Permission};
 use quorate_node::service::Context;
 
 use super::settings::{self, Configs, Table, Values};
+use crate::budget::distinct;
 use crate::caller::{Caller, permit};
 use crate::cluster::brokers;
 use crate::fault::{Fault, Told as _};
-use crate::limits::{RETENTION_MS, SESSION_TIMEOUT_MS, TRANSACTION_TIMEOUT_MS_MAX};
+use crate::limits::{ITEM_BYTES, RETENTION_MS, SESSION_TIMEOUT_MS, TRANSACTION_TIMEOUT_MS_MAX};
 use crate::wire::text;
 use crate::{groups, topics};
 
@@ -90,7 +91,10 @@ pub(crate) async fn describe(caller: &Caller, request: DescribeConfigsRequest) -
     let (home, mut results) = (caller.home().await, Vec::new());
     for one in request.resources {
         let find = async {
+            caller.spend(1).await?;
             let (context, name) = (home.clone()?, one.resource_name.as_str());
+            let asked = one.configuration_keys.as_ref().map(Vec::len).filter(|count| *count > 0);
+            caller.reserve(asked.unwrap_or(usize::MAX).min(settings::TOPIC.len()) * ITEM_BYTES)?;
             match one.resource_type {
                 TOPIC if !topics::is_name(name) => Err(Code::InvalidTopicException.into()),
                 TOPIC => Ok(match caller.service().log(&context, name)?.settings {
@@ -102,9 +106,12 @@ pub(crate) async fn describe(caller: &Caller, request: DescribeConfigsRequest) -
                         true,
                     ),
                 }),
-                GROUP => {
-                    Ok(entries(settings::GROUP, &groups::admin::configs(caller, &context, name)?, 8, false))
-                }
+                GROUP => Ok(entries(
+                    settings::GROUP,
+                    &groups::admin::configs(caller, &context, name).await?,
+                    8,
+                    false,
+                )),
                 BROKER => Ok(of_broker(caller, &context, name).await),
                 _ => Err(Fault::new(
                     Code::InvalidRequest,
@@ -118,6 +125,13 @@ pub(crate) async fn describe(caller: &Caller, request: DescribeConfigsRequest) -
         configs.retain(|it| {
             one.configuration_keys.as_ref().is_none_or(|keys| keys.is_empty() || keys.contains(&it.name))
         });
+        configs.shrink_to_fit();
+        if caller.version == 0 {
+            // In its place, this version says whether the value is the default.
+            configs
+                .iter_mut()
+                .for_each(|it| it.config_source = (it.config_source == settings::source(false)).into());
+        }
         let (resource_type, resource_name) = (one.resource_type, one.resource_name);
         results.push(build!(DescribeConfigsResult {
             error_code,
@@ -179,6 +193,8 @@ async fn change(
 ) -> Result<(), Fault> {
     let changed = |table, before: &[LogConfig]| apply(table, if replaces { &[] } else { before }, changes);
     let alter = async {
+        caller.spend_on_change(kind, name).await?;
+        caller.spend(changes.len()).await?;
         let (service, context) = (caller.service(), caller.home().await?);
         if kind == GROUP {
             return groups::admin::configure(caller, name, |before| {
@@ -213,13 +229,16 @@ fn apply(table: Table, before: &[LogConfig], changes: &[Change<'_>]) -> Result<V
         let (old, new) =
             (Configs::new(table, &all).text(name).to_owned(), value.map_or("", |it| it.as_str()));
         let is_list = table.iter().any(|it| it.0 == name && matches!(it.2, Values::SomeOf(_)));
-        let others =
-            || old.split(',').map(str::trim).filter(|item| !new.split(',').any(|it| it.trim() == *item));
+        let items =
+            |list| distinct(str::split(list, ',').map(str::trim).filter(|it| !it.is_empty()).collect());
+        let (before, given) = (items(&old), items(new));
         let value = match operation {
             0 => Some(new.to_owned()),
             1 => None,
-            2 if is_list => Some(Vec::from_iter(others().chain([new])).join(",")),
-            3 if is_list => Some(Vec::from_iter(others()).join(",")),
+            2 if is_list => Some(distinct([before, given].concat()).join(",")),
+            3 if is_list => {
+                Some(Vec::from_iter(before.into_iter().filter(|it| !given.contains(it))).join(","))
+            }
             _ => return Err(Fault::new(Code::InvalidConfig, format!("{name:.100} is not a list"))),
         };
         all.retain(|it| it.name != name);

@@ -14,19 +14,24 @@ use kafka_protocol::messages::{
     FindCoordinatorResponse, MetadataRequest, MetadataResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use quorate_node::service::access::Need;
 use quorate_node::service::{Context, Target};
 use quorate_terms::partitions::bind;
+use tokio::task::coop::consume_budget;
 
 use super::{find, is_name, names_of};
-use crate::caller::Caller;
+use crate::budget::distinct;
+use crate::caller::{Caller, permit_any};
 use crate::cluster::brokers::{self, View, broker_id};
 use crate::cluster::{self, Topic};
+use crate::limits::ITEM_BYTES;
 use crate::log::LEADER_EPOCH;
+use crate::operations;
 use crate::wire::{text, topic_name};
 
 /// One request creates no more topics. Clients ask again for the others.
 const CREATED_MAX: usize = 16;
+/// Failed attempts count too.
+const CREATION_STEPS: usize = 32;
 
 fn cluster_id(caller: &Caller) -> StrBytes {
     let id = caller.service().member_id().map(|it| it.cluster_id).unwrap_or_default();
@@ -48,6 +53,7 @@ pub(crate) async fn metadata(caller: &Caller, request: MetadataRequest) -> Metad
         let ids = Vec::from_iter(asked.iter().map(|it| it.topic_id).filter(|id| !id.is_nil()));
         let (known, mut all) = (names_of(caller, &ids).await, BTreeSet::new());
         for one in asked {
+            consume_budget().await;
             match known.get(&one.topic_id) {
                 _ if one.topic_id.is_nil() => all.extend(one.name.map(|name| name.to_string())),
                 Some(name) => all.extend([name.clone()]),
@@ -69,21 +75,40 @@ pub(crate) async fn metadata(caller: &Caller, request: MetadataRequest) -> Metad
     let view = brokers::view(&caller.gateway, caller.login.listener, &shards).await;
     let partitions =
         Vec::from_iter((0..).zip(shards).map(|(index, shard)| partition(caller, &view, index, shard)));
-    topics.extend(found.into_iter().map(|(name, topic)| {
-        let name = Some(topic_name(&name));
-        match topic {
+    for (name, topic) in found {
+        consume_budget().await;
+        let mut one = build!(MetadataResponseTopic { name: Some(topic_name(&name)) });
+        let has_memory = |it: Topic| {
+            caller.reserve(it.partitions as usize * ITEM_BYTES).map(|()| it).or(Err(Code::LeaderNotAvailable))
+        };
+        match topic.and_then(has_memory) {
             Ok(topic) => {
-                let partitions = partitions[..topic.partitions as usize].to_vec();
-                build!(MetadataResponseTopic { name, topic_id: topic.id(), partitions })
+                one.topic_id = topic.id();
+                one.partitions = partitions[..topic.partitions as usize].to_vec();
+                if request.include_topic_authorized_operations {
+                    one.topic_authorized_operations = operations::on_topic(&context, &name);
+                }
             }
-            Err(code) => build!(MetadataResponseTopic { name, error_code: code.code() }),
+            Err(code) => one.error_code = code.code(),
         }
-    }));
+        topics.push(one);
+    }
     let listed = |it: &brokers::Broker| {
         build!(MetadataResponseBroker { node_id: it.id.into(), host: text(&it.host), port: it.port })
     };
     let (brokers, controller_id) = (view.brokers.iter().map(listed).collect(), controller(caller, &view));
-    build!(MetadataResponse { brokers, cluster_id: Some(cluster_id(caller)), controller_id, topics })
+    let cluster_authorized_operations = on_cluster(&context, request.include_cluster_authorized_operations);
+    build!(MetadataResponse {
+        brokers,
+        cluster_id: Some(cluster_id(caller)),
+        controller_id,
+        topics,
+        cluster_authorized_operations
+    })
+}
+
+fn on_cluster(context: &Context, is_asked: bool) -> i32 {
+    if is_asked { operations::on_cluster(context) } else { operations::NOT_ASKED }
 }
 
 async fn look_up(
@@ -92,13 +117,14 @@ async fn look_up(
     names: Option<Vec<String>>,
     creates: bool,
 ) -> BTreeMap<String, Result<Topic, Code>> {
-    let is_visible = |name: &str| context.principal().permit(context.namespace(), Need::Any(name)).is_ok();
+    let is_visible = |name: &str| permit_any(context, name).is_ok();
     let by_name = |topics: Vec<Topic>| topics.into_iter().map(|topic| (topic.name.clone(), Ok(topic)));
     let Some(names) = names else {
         return by_name(find(caller, None).await.0).filter(|it| is_visible(&it.0)).collect();
     };
     let (mut found, mut wanted) = (BTreeMap::new(), Vec::new());
     for name in names {
+        consume_budget().await;
         match (is_name(&name), is_visible(&name)) {
             (false, _) => found.extend([(name, Err(Code::InvalidTopicException))]),
             (_, false) => found.extend([(name, Err(Code::TopicAuthorizationFailed))]),
@@ -113,9 +139,11 @@ async fn look_up(
     wanted.retain(|name| !found.contains_key(name));
     let mut created = Vec::new();
     for name in wanted {
+        consume_budget().await;
         let mut code =
             if is_current && !creates { Code::UnknownTopicOrPartition } else { Code::LeaderNotAvailable };
-        if is_current && creates && created.len() < CREATED_MAX {
+        if is_current && creates && created.len() < CREATED_MAX && caller.spend(CREATION_STEPS).await.is_ok()
+        {
             match cluster::create(caller, &name).await.map_err(|fault| fault.code) {
                 Ok(()) | Err(Code::TopicAlreadyExists) => created.push(name.clone()),
                 Err(Code::NotLeaderOrFollower | Code::RequestTimedOut | Code::NotEnoughReplicas) => {}
@@ -151,9 +179,10 @@ pub(crate) async fn describe_cluster(
     caller: &Caller,
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
-    if caller.anywhere().await.is_err() {
-        caller.close();
-    }
+    let Ok(context) = caller.anywhere().await.inspect_err(|_| caller.close()) else {
+        return DescribeClusterResponse::default();
+    };
+    let cluster_authorized_operations = on_cluster(&context, request.include_cluster_authorized_operations);
     if request.endpoint_type != 1 {
         return build!(DescribeClusterResponse { error_code: Code::MismatchedEndpointType.code() });
     }
@@ -162,7 +191,12 @@ pub(crate) async fn describe_cluster(
         build!(DescribeClusterBroker { broker_id: it.id.into(), host: text(&it.host), port: it.port })
     };
     let (brokers, controller_id) = (view.brokers.iter().map(listed).collect(), controller(caller, &view));
-    build!(DescribeClusterResponse { cluster_id: cluster_id(caller), controller_id, brokers })
+    build!(DescribeClusterResponse {
+        cluster_id: cluster_id(caller),
+        controller_id,
+        brokers,
+        cluster_authorized_operations
+    })
 }
 
 /// All groups and transactions of a namespace have the same coordinator.
@@ -182,6 +216,6 @@ pub(crate) async fn find_coordinator(
     let found =
         |key| build!(Coordinator { key, error_code, error_message: None, node_id, host: host.clone(), port });
     build!(FindCoordinatorResponse {
-        coordinators: request.coordinator_keys.into_iter().map(found).collect()
+        coordinators: distinct(request.coordinator_keys).into_iter().map(found).collect()
     })
 }

@@ -5,8 +5,9 @@ pub(crate) mod admin;
 pub(crate) mod configs;
 pub(crate) mod metadata;
 pub(crate) mod settings;
+pub(crate) mod withheld;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 use quorate_machine::read::LogInfo;
@@ -49,15 +50,16 @@ impl Topic {
 }
 
 /// On the home: the topics that have these names, or all.
-pub(crate) fn list(
+pub(crate) async fn list(
     service: &Service,
     context: &Context,
     names: Option<Vec<String>>,
 ) -> Result<Vec<Topic>, Fault> {
-    let logs = match names {
-        Some(names) => names.iter().filter_map(|name| service.log(context, name).ok()).collect(),
-        None => service.logs(context)?,
-    };
+    let mut logs = if names.is_none() { service.logs(context).await? } else { Vec::new() };
+    for name in names.into_iter().flatten() {
+        tokio::task::coop::consume_budget().await;
+        logs.extend(service.log(context, &name));
+    }
     Ok(logs.iter().filter(|log| is_name(&log.name)).map(Topic::of).collect())
 }
 
@@ -89,16 +91,40 @@ pub(crate) async fn find(caller: &Caller, names: Option<Vec<String>>) -> (Vec<To
 
 /// The names for some topic ids. A topic of such a name may have been deleted since.
 pub(crate) async fn names_of(caller: &Caller, ids: &[Uuid]) -> BTreeMap<Uuid, String> {
-    let look = || {
-        let known = caller.gateway.topics.0.lock();
-        let found =
-            ids.iter().filter_map(|id| known.get(&(caller.login.namespace.clone(), id.as_u64_pair().1)));
-        BTreeMap::from_iter(found.map(|topic| (topic.id(), topic.name.clone())))
-    };
-    let mut found = look();
-    if !ids.iter().all(|id| found.contains_key(id)) {
-        find(caller, None).await;
-        found = look();
+    let found = known_names(caller, ids.iter().copied());
+    if ids.iter().all(|id| found.contains_key(id)) {
+        return found;
+    }
+    find(caller, None).await.0.into_iter().map(|topic| (topic.id(), topic.name)).collect()
+}
+
+/// The same for ids with one of their partitions. It reads this node's replicas, so the home may be down.
+pub(crate) async fn names_in_replicas(caller: &Caller, ids: Vec<(Uuid, i32)>) -> BTreeMap<Uuid, String> {
+    let mut found = known_names(caller, ids.iter().map(|it| it.0));
+    let mut searched = BTreeSet::new();
+    for (id, partition) in ids {
+        if found.contains_key(&id) || !searched.insert(partition) || caller.spend(1).await.is_err() {
+            continue;
+        }
+        let Ok(context) = caller.replica(partition) else { continue };
+        let topics = list(caller.service(), &context, None).await.unwrap_or_default();
+        // If this was too much, the next step fails.
+        drop(caller.spend(topics.len() / 4).await);
+        let mut known = caller.gateway.topics.0.lock();
+        for topic in topics {
+            found.insert(topic.id(), topic.name.clone());
+            if known.len() < KNOWN_MAX {
+                known.insert((caller.login.namespace.clone(), hash(&topic.name)), topic);
+            }
+        }
     }
     found
+}
+
+fn known_names(caller: &Caller, ids: impl Iterator<Item = Uuid>) -> BTreeMap<Uuid, String> {
+    let name = |id: Uuid| {
+        let known = caller.gateway.topics.0.lock();
+        known.get(&(caller.login.namespace.clone(), id.as_u64_pair().1)).map(|it| (it.id(), it.name.clone()))
+    };
+    BTreeSet::from_iter(ids).into_iter().filter_map(name).collect()
 }

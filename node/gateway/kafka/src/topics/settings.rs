@@ -12,7 +12,7 @@ pub(crate) enum Values {
     /// A number from the first to the second.
     Long(i64, i64),
     OneOf(&'static [&'static str]),
-    /// At least one of these, separated by commas.
+    /// Some of these, separated by commas.
     SomeOf(&'static [&'static str]),
     Any,
 }
@@ -29,7 +29,7 @@ const BOOLEAN: Values = OneOf(&["true", "false"]);
 pub(crate) const TOPIC: Table = &[
     ("cleanup.policy", "delete", SomeOf(&["delete", "compact"])),
     ("retention.ms", "604800000", Long(-1, i64::MAX)),
-    ("retention.bytes", "-1", Long(-1, i64::MAX)),
+    ("retention.bytes", "-1", Long(i64::MIN, i64::MAX)),
     ("delete.retention.ms", "86400000", NATURAL),
     ("min.compaction.lag.ms", "3600000", NATURAL),
     ("max.compaction.lag.ms", MAX, Long(1, i64::MAX)),
@@ -37,8 +37,10 @@ pub(crate) const TOPIC: Table = &[
     ("message.timestamp.type", "CreateTime", OneOf(&["CreateTime", "LogAppendTime"])),
     ("message.timestamp.before.max.ms", MAX, NATURAL),
     ("message.timestamp.after.max.ms", MAX, NATURAL),
+    ("message.timestamp.difference.max.ms", MAX, NATURAL),
     ("min.insync.replicas", "1", Long(1, i32::MAX as i64)),
-    ("unclean.leader.election.enable", "false", OneOf(&["false"])),
+    ("segment.bytes", "1073741824", Long(14, i32::MAX as i64)),
+    ("segment.ms", "604800000", Long(1, i64::MAX)),
     ("remote.storage.enable", "false", OneOf(&["false"])),
     // The rest is about Kafka's files and replication, and has no effect here.
     ("compression.type", "producer", OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"])),
@@ -53,14 +55,15 @@ pub(crate) const TOPIC: Table = &[
     ("leader.replication.throttled.replicas", "", Any),
     ("local.retention.bytes", "-2", Long(-2, i64::MAX)),
     ("local.retention.ms", "-2", Long(-2, i64::MAX)),
-    ("message.downconversion.enable", "false", BOOLEAN),
+    ("message.downconversion.enable", "true", BOOLEAN),
     ("message.format.version", "3.0-IV1", Any),
     ("min.cleanable.dirty.ratio", "0.5", Any),
     ("preallocate", "false", BOOLEAN),
-    ("segment.bytes", "1073741824", Long(14, i32::MAX as i64)),
+    ("remote.log.copy.disable", "false", BOOLEAN),
+    ("remote.log.delete.on.disable", "false", BOOLEAN),
     ("segment.index.bytes", "10485760", Long(4, i32::MAX as i64)),
     ("segment.jitter.ms", "0", NATURAL),
-    ("segment.ms", "604800000", Long(1, i64::MAX)),
+    ("unclean.leader.election.enable", "false", BOOLEAN),
 ];
 
 pub(crate) const GROUP: Table = &[
@@ -121,6 +124,14 @@ impl<'a> Configs<'a> {
         self.text(name).trim().parse().unwrap_or(0)
     }
 
+    /// A limit on timestamps. Kafka 3 has an older setting for both directions.
+    pub(crate) fn time_limit(self, name: &str) -> i64 {
+        match self.number(name) {
+            i64::MAX => self.number("message.timestamp.difference.max.ms"),
+            limit => limit,
+        }
+    }
+
     pub(crate) fn has_policy(self, policy: &str) -> bool {
         self.text("cleanup.policy").split(',').any(|it| it.trim() == policy)
     }
@@ -144,8 +155,15 @@ impl<'a> Configs<'a> {
                 Some(Long(min, max)) if !value.trim().parse().is_ok_and(|it| (min..=max).contains(&it)) => {
                     format!("must be a number from {min} to {max}")
                 }
+                Some(OneOf(all @ ["true" | "false", ..]))
+                    if all.iter().any(|it| it.eq_ignore_ascii_case(value)) =>
+                {
+                    continue;
+                }
                 Some(OneOf(all)) if !all.contains(&value.as_str()) => format!("must be {}", all.join(" or ")),
-                Some(SomeOf(all)) if !value.split(',').all(|it| all.contains(&it.trim())) => {
+                Some(SomeOf(all))
+                    if !value.is_empty() && !value.split(',').all(|it| all.contains(&it.trim())) =>
+                {
                     format!("must be a list of {}", all.join(" and "))
                 }
                 Some(_) if value.len() > 256 => "is too long".into(),
@@ -162,6 +180,8 @@ pub(crate) fn resolve(mut given: Vec<LogConfig>, replicas: usize) -> Result<LogS
     given.reverse();
     given.sort_by(|one, other| one.name.cmp(&other.name));
     given.dedup_by(|one, other| one.name == other.name);
+    let is_boolean = |value: &str| ["true", "false"].iter().any(|it| it.eq_ignore_ascii_case(value));
+    given.iter_mut().filter(|it| is_boolean(&it.value)).for_each(|it| it.value.make_ascii_lowercase());
     let configs = Configs::new(TOPIC, &given);
     configs.check()?;
     let majority = replicas / 2 + 1;

@@ -1,5 +1,7 @@
 //! Lists and describes transactions and producers, and aborts a transaction in a partition.
 
+use std::collections::BTreeSet;
+
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
@@ -19,14 +21,14 @@ use quorate_node::service::Context;
 
 use super::requests::permit;
 use super::{KIND, Partition, Phase, State, Transaction};
-use crate::caller::Caller;
+use crate::caller::{Caller, permit_any};
 use crate::fault::{Fault, Told as _};
 use crate::ledger;
-use crate::limits::REQUEST_PARTITIONS_MAX;
+use crate::limits::{ITEM_BYTES, REQUEST_PARTITIONS_MAX};
 use crate::wire::topic_name;
 
-const LOOK: &[Permission] = &[Permission::Publish, Permission::Peek, Permission::Manage];
-/// The producers in one response.
+pub(super) const LOOK: &[Permission] = &[Permission::Publish, Permission::Peek, Permission::Manage];
+/// The producers of a partition that are listed.
 const PRODUCERS_MAX: usize = 4 * REQUEST_PARTITIONS_MAX;
 
 pub(crate) async fn describe(
@@ -34,11 +36,12 @@ pub(crate) async fn describe(
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
     let mut transaction_states = Vec::new();
-    for transactional_id in std::collections::BTreeSet::from_iter(request.transactional_ids) {
+    for transactional_id in BTreeSet::from_iter(request.transactional_ids) {
         let find = async {
             let context = caller.admit().await?;
             permit(&context, LOOK, &transactional_id)?;
             let own = Transaction::read(&caller.gateway, context, &transactional_id).await?;
+            caller.reserve(own.state.partitions.len() * ITEM_BYTES)?;
             if own.exists() { Ok(own.state) } else { Err(Code::TransactionalIdNotFound.into()) }
         };
         let found = find.await.map_err(Fault::of_coordinator);
@@ -75,15 +78,15 @@ pub(crate) async fn list(caller: &Caller, request: ListTransactionsRequest) -> L
     }
     let find = async {
         let context = caller.home().await?;
+        let states = BTreeSet::from_iter(request.state_filters.iter().map(|it| it.as_str()));
+        let producers = BTreeSet::from_iter(request.producer_id_filters.iter().map(|it| it.0));
         ledger::states(service, &context, &ledger::prefix(KIND), |_, state: State| {
             let (phase, age_ms) = (
                 format!("{:?}", state.phase()),
                 service.time_ms(&context).saturating_sub(state.started_at_ms),
             );
-            let is_wanted = (request.state_filters.is_empty()
-                || request.state_filters.iter().any(|it| *it == *phase))
-                && (request.producer_id_filters.is_empty()
-                    || request.producer_id_filters.contains(&state.producer.into()))
+            let is_wanted = (states.is_empty() || states.contains(&*phase))
+                && (producers.is_empty() || producers.contains(&state.producer))
                 && age_ms.cast_signed() > request.duration_filter;
             if is_wanted && permit(&context, LOOK, &state.id).is_ok() {
                 transaction_states.push(build!(list_transactions_response::TransactionState {
@@ -93,6 +96,9 @@ pub(crate) async fn list(caller: &Caller, request: ListTransactionsRequest) -> L
                 }));
             }
         })
+        .await?;
+        let bytes = transaction_states.iter().map(|it| ITEM_BYTES + it.transactional_id.len()).sum();
+        caller.reserve(bytes).inspect_err(|_| transaction_states.clear())
     };
     let loading = |it: Fault| {
         if it.is_elsewhere() { Code::CoordinatorLoadInProgress.into() } else { it.of_coordinator() }
@@ -100,20 +106,18 @@ pub(crate) async fn list(caller: &Caller, request: ListTransactionsRequest) -> L
     build!(ListTransactionsResponse { error_code: find.await.map_err(loading).code(), transaction_states })
 }
 
-fn producers(
-    caller: &Caller,
-    (context, topic): (&Context, &str),
-    count_max: usize,
-) -> Result<Vec<AppenderInfo>, Fault> {
-    let all = caller.service().appenders(context, topic, count_max)?;
-    all.ok_or_else(|| Fault::new(Code::InvalidRequest, "too many producers; ask for fewer partitions"))
+async fn producers(caller: &Caller, context: &Context, topic: &str) -> Result<Vec<AppenderInfo>, Fault> {
+    let all = caller.service().appenders(context, topic, PRODUCERS_MAX).await?;
+    caller.spend(all.as_ref().map_or(PRODUCERS_MAX, Vec::len) / 4).await?;
+    all.ok_or_else(|| Fault::new(Code::InvalidRequest, "the partition has too many producers"))
 }
 
 pub(crate) async fn describe_producers(
     caller: &Caller,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
-    let (mut led, mut topics, mut left) = (caller.partitions(true), Vec::new(), PRODUCERS_MAX);
+    let (mut led, mut topics) = (caller.partitions(true), Vec::new());
+    let admitted = caller.anywhere().await;
     let listed = |it: AppenderInfo| {
         build!(ProducerState {
             producer_id: it.producer.cast_signed().into(),
@@ -126,11 +130,19 @@ pub(crate) async fn describe_producers(
     for topic in request.topics {
         let mut partitions = Vec::new();
         for partition_index in topic.partition_indexes {
-            let found = led.find(&topic.name, partition_index).await.and_then(|(context, _)| {
-                let all = producers(caller, (&context, &topic.name), left)?;
-                left -= all.len();
-                Ok(all)
-            });
+            let find = async {
+                let context = match led.find(&topic.name, partition_index).await {
+                    // `kafka-transactions find-hanging` asks followers too.
+                    Err(fault) if fault.is_elsewhere() => {
+                        permit_any(&admitted.clone()?, &topic.name)?;
+                        caller.replica(partition_index)?
+                    }
+                    found => found?.0,
+                };
+                let all = producers(caller, &context, &topic.name).await?;
+                caller.reserve(all.len() * ITEM_BYTES).map(|()| all)
+            };
+            let found = find.await;
             let (error_code, error_message) = (found.code(), found.message());
             let active_producers = found.unwrap_or_default().into_iter().map(listed).collect();
             partitions.push(build!(PartitionResponse {
@@ -159,7 +171,10 @@ pub(crate) async fn abort(caller: &Caller, request: WriteTxnMarkersRequest) -> W
                         u64::try_from(marker.producer_id.0).ok().filter(|_| !marker.transaction_result);
                     let producer = producer.ok_or(Code::InvalidRequest)?;
                     crate::caller::permit(&context, Permission::Manage, &topic.name)?;
-                    let mut open = producers(caller, (&context, &topic.name), PRODUCERS_MAX)?;
+                    caller
+                        .spend_on_change(0, &format!("{producer}/{partition_index}/{}", *topic.name))
+                        .await?;
+                    let mut open = producers(caller, &context, &topic.name).await?;
                     open.retain(|it| it.producer == producer && it.open_from.is_some());
                     let mark = |it: AppenderInfo| Mark {
                         namespace: context.namespace().into(),

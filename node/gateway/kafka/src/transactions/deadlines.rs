@@ -61,7 +61,8 @@ async fn search(gateway: &Shared, shard: u32) -> Result<(), Fault> {
             if state.due_ms(state.data_loss_epoch).is_some() {
                 gateway.deadlines.add((namespace.clone(), state.id), 0);
             }
-        })?;
+        })
+        .await?;
     }
     Ok(())
 }

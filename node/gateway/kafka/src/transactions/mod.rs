@@ -6,6 +6,7 @@
 
 pub(crate) mod admin;
 mod deadlines;
+pub(crate) mod operator;
 pub(crate) mod requests;
 pub(crate) mod stalls;
 
@@ -13,7 +14,7 @@ use std::sync::Arc;
 
 use kafka_protocol::ResponseError as Code;
 use prost::Message as _;
-use quorate_machine::command::{Mark, Marker};
+use quorate_machine::command::{Mark, Marker, QuotaUse};
 use quorate_node::service::Context;
 use quorate_node::service::access::Principal;
 use quorate_node::service::logs::LedgerWrite;
@@ -131,7 +132,7 @@ impl Transaction {
 
     async fn read(gateway: &Arc<Shared>, context: Context, id: &str) -> Result<Self, Fault> {
         gateway.service.catch_up(&context).await?;
-        let (place, state, data_loss_epoch) = ledger::load(&gateway.service, &context, (KIND, id))?;
+        let (place, state, data_loss_epoch) = ledger::load(&gateway.service, &context, (KIND, id)).await?;
         Ok(Self {
             gateway: Arc::clone(gateway),
             context,
@@ -157,7 +158,12 @@ impl Transaction {
         );
         // Before the write, whose outcome may stay unknown.
         due_ms.inspect(|due_ms| self.gateway.deadlines.add(key, due_ms.saturating_sub(self.now_ms())));
-        let write = LedgerWrite { is_decision: due_ms == Some(0), ..LedgerWrite::default() };
+        let quota_use = match self.state.phase() {
+            _ if !self.exists() => QuotaUse::Normal,
+            Phase::Ongoing => QuotaUse::Reserve,
+            _ => QuotaUse::Exempt,
+        };
+        let write = LedgerWrite { is_decision: due_ms == Some(0), quota_use, ..LedgerWrite::default() };
         let state = (&self.state.encode_to_vec()[..], if due_ms.is_some() { 0 } else { RETENTION_MS });
         self.place.save(&self.gateway.service, &self.context, state, write).await
     }

@@ -142,6 +142,10 @@ async fn init(caller: &Caller, id: &str, request: &InitProducerIdRequest) -> Res
         }
         own.fence(claimed.is_some()).await?;
         own.complete().await.map_err(|fault| Fault { code: Code::ConcurrentTransactions, ..fault })?;
+        if own.state.phase() != Phase::Empty {
+            own.state.set_phase(Phase::Empty);
+            own.save().await?;
+        }
     }
     // The last epoch is kept for fencing.
     if !own.exists() || own.state.epoch >= i32::from(i16::MAX) - 1 {
@@ -162,12 +166,16 @@ pub(crate) async fn add_partitions(
         let mut own = load(caller, &request.v3_and_below_transactional_id).await?;
         own.check(request.v3_and_below_producer_id, request.v3_and_below_producer_epoch)?;
         let mut partitions = BTreeSet::new();
-        for (topic, index) in
-            topics.iter().flat_map(|it| it.partitions.iter().map(|index| (it.name.as_str(), *index)))
-        {
-            let checked = check_partition(caller, &own.context, topic, index).map_err(Fault::of_coordinator);
-            codes.push(checked.code());
-            partitions.extend(checked);
+        let counts = Vec::from_iter(topics.iter().map(|it| (it.name.as_str(), it.partitions.len())));
+        caller.spend_on_partitions(counts).await?;
+        for topic in topics {
+            for index in &topic.partitions {
+                tokio::task::coop::consume_budget().await;
+                let checked =
+                    check_partition(caller, &own.context, &topic.name, *index).map_err(Fault::of_coordinator);
+                codes.push(checked.code());
+                partitions.extend(checked);
+            }
         }
         if codes.iter().any(|code| *code != 0) {
             return Err(Code::OperationNotAttempted.into());
@@ -225,6 +233,8 @@ pub(crate) async fn commit_offsets(
         if own.state.phase() != Phase::Ongoing || own.state.groups.iter().all(|known| known != group) {
             return Err(Code::InvalidTxnState.into());
         }
+        let counts = Vec::from_iter(request.topics.iter().map(|it| (it.name.as_str(), it.partitions.len())));
+        caller.spend_on_partitions(counts).await?;
         let mut all = Vec::new();
         for topic in &request.topics {
             all.extend(topic.partitions.iter().map(|it| {

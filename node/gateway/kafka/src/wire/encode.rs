@@ -108,8 +108,8 @@ impl Writer {
         self.write(offset, record.time_ms.unwrap_or(published_at_ms as i64), attributes, &record);
     }
 
-    /// Moves the reader to `next`, if the last record does not. Every client skips a commit marker, but not
-    /// all of them follow an empty batch.
+    /// Moves the reader to `next`, if the last record does not. It writes a commit marker, because many
+    /// clients do not follow an empty batch.
     pub fn skip_to(&mut self, from: u64, next: u64) {
         if next > self.next.max(from) {
             let marker = Record { key: Some(&[0, 0, 0, 1]), value: Some(&[0; 6]), ..Record::default() };
@@ -117,7 +117,7 @@ impl Writer {
         }
     }
 
-    fn write(&mut self, offset: u64, time_ms: i64, attributes: u16, record: &Record<'_>) {
+    pub(super) fn write(&mut self, offset: u64, time_ms: i64, attributes: u16, record: &Record<'_>) {
         let fits = |open: &Open| {
             let has_time = attributes != APPEND_TIME || open.time_ms == time_ms;
             open.attributes == attributes && has_time && offset - open.offset < i32::MAX as u64

@@ -3,6 +3,7 @@
 mod compression;
 pub mod decode;
 pub mod encode;
+pub mod message_sets;
 pub mod produce;
 pub(crate) mod reader;
 #[cfg(test)]

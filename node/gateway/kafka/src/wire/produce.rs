@@ -4,7 +4,7 @@
 use super::reader::Reader;
 use crate::limits::REQUEST_PARTITIONS_MAX;
 
-/// A Produce request of version 3 to 12.
+/// A Produce request of version 0 to 12.
 #[derive(Debug, Default)]
 pub struct Request<'a> {
     /// Empty if it has none.
@@ -48,8 +48,8 @@ impl<'a> Fields<'a> {
 pub fn request(body: &[u8], version: i16) -> Option<Request<'_>> {
     let (mut from, mut left) =
         (Fields { rest: Reader(body), is_flexible: version >= 9 }, 2 * REQUEST_PARTITIONS_MAX);
-    let (transactional_id, acks, _timeout_ms) =
-        (str::from_utf8(from.bytes(true)?).ok()?, from.rest.i16()?, from.rest.i32()?);
+    let transactional_id = if version < 3 { "" } else { str::from_utf8(from.bytes(true)?).ok()? };
+    let (acks, _timeout_ms) = (from.rest.i16()?, from.rest.i32()?);
     let mut topics = Vec::new();
     for _ in 0..from.length(false)? {
         let (name, mut partitions) = (str::from_utf8(from.bytes(true)?).ok()?, Vec::new());

@@ -105,6 +105,7 @@ proptest! {
     fn arbitrary_bytes_never_panic_a_decoder(bytes in collection::vec(prop_oneof![0..4u8, any::<u8>()], 0..100)) {
         let batch = batch_of(&[Vec::new()]);
         (0..6).for_each(|codec| drop(converted(&with_records(&batch, codec, &bytes))));
+        drop(super::message_sets::to_batch(&bytes, &mut { DECOMPRESSED_BYTES_MAX }));
         drop((converted(&bytes), Record::of(&bytes), produce::request(&bytes, 3), produce::request(&bytes, 9)));
         for (key, version) in (0..80).flat_map(|key| (0..13).map(move |version| (key, version))) {
             decode_only(key, version, bytes.clone().into());

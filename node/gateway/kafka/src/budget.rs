@@ -1,0 +1,119 @@
+//! Bounds the work and the memory of one request, whatever it repeats.
+//!
+//! Handlers spend steps and reserve memory before each item. Only the items beyond a bound fail.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use kafka_protocol::ResponseError as Code;
+use quorate_budget::Permit;
+use tokio::task::coop::consume_budget;
+use tokio::time::Instant;
+use twox_hash::XxHash3_128;
+
+use crate::caller::Caller;
+use crate::fault::Fault;
+use crate::limits::{
+    ITEM_BYTES, REQUEST_STEPS_MAX, REQUEST_TIME_MAX, RESPONSE_BYTES_MAX, SMALL_BYTES_MAX, THROTTLE_MAX,
+};
+
+/// With its admission, a change takes 16 steps.
+const CHANGE_STEPS: usize = 11;
+/// Other tasks get a turn before work of this size.
+const LONG_STEPS: usize = 64;
+
+/// What a request has used.
+#[derive(Default)]
+pub(crate) struct Usage {
+    steps: usize,
+    /// Hashes of what it has changed.
+    changed: BTreeSet<u128>,
+    /// The home that has caught up since it arrived.
+    pub(crate) current_shard: Option<u32>,
+    began: Option<Instant>,
+    response_bytes: usize,
+    /// How many of those `memory` covers.
+    covered_bytes: usize,
+    /// Held until the response is written.
+    pub(crate) memory: Vec<Permit>,
+    /// The memory of the decoded request and its size, unless it is small.
+    pub(crate) request: Option<(Permit, usize)>,
+    /// How long the connection reads nothing afterwards.
+    pub(crate) pause: Duration,
+}
+
+fn too_much() -> Fault {
+    Fault::new(Code::InvalidRequest, "ask for less in one request")
+}
+
+impl Caller {
+    /// Counts work, and lets other tasks run now and then.
+    pub(crate) async fn spend(&self, steps: usize) -> Result<(), Fault> {
+        if steps < LONG_STEPS {
+            consume_budget().await
+        } else {
+            tokio::task::yield_now().await
+        }
+        let mut usage = self.usage.lock();
+        usage.steps += steps;
+        if usage.began.get_or_insert_with(Instant::now).elapsed() > REQUEST_TIME_MAX {
+            return Err(Code::RequestTimedOut.into());
+        }
+        if usage.steps > REQUEST_STEPS_MAX { Err(too_much()) } else { Ok(()) }
+    }
+
+    /// Counts a change. As in Kafka, a request may not change the same thing twice.
+    pub(crate) async fn spend_on_change(&self, kind: i8, name: &str) -> Result<(), Fault> {
+        self.spend(1).await?;
+        if !self.usage.lock().changed.insert(XxHash3_128::oneshot_with_seed(kind as u64, name.as_bytes())) {
+            return Err(Fault::new(Code::InvalidRequest, "the request names it twice"));
+        }
+        self.spend(CHANGE_STEPS).await
+    }
+
+    /// Takes memory for the response. It never waits, because the request holds other memory.
+    pub(crate) fn reserve(&self, bytes: usize) -> Result<(), Fault> {
+        let mut usage = self.usage.lock();
+        let total = usage.response_bytes.saturating_add(bytes);
+        if total > RESPONSE_BYTES_MAX {
+            return Err(too_much());
+        }
+        let missing =
+            total.saturating_sub(usage.covered_bytes + SMALL_BYTES_MAX).next_multiple_of(SMALL_BYTES_MAX);
+        if missing > 0 {
+            let permit = self.gateway.responses.share(&*self.owner).try_acquire(missing);
+            usage.memory.push(permit.ok_or(Code::RequestTimedOut)?);
+            usage.covered_bytes += missing;
+        }
+        usage.response_bytes = total;
+        Ok(())
+    }
+
+    /// Both, for topics with their numbers of partitions. Each partition may get copies of its topic's name.
+    pub(crate) async fn spend_on_partitions(&self, topics: Vec<(&str, usize)>) -> Result<(), Fault> {
+        self.spend(topics.iter().map(|(_, count)| count.max(&1)).sum()).await?;
+        self.reserve(topics.iter().map(|(name, count)| count * 2 * (name.len() + ITEM_BYTES)).sum())
+    }
+
+    /// Moves the request to the budget for waiting, so that it keeps no other from being read. Returns false
+    /// if that is used up.
+    pub(crate) fn park(&self) -> bool {
+        let mut usage = self.usage.lock();
+        let Some((permit, bytes)) = &mut usage.request else { return true };
+        self.gateway.waiting.share(&*self.owner).try_acquire(*bytes).map(|parked| *permit = parked).is_some()
+    }
+
+    /// Pauses the connection after this request. Returns the response's `throttle_time_ms`.
+    pub(crate) fn throttle(&self, pause: Duration) -> i32 {
+        let mut usage = self.usage.lock();
+        usage.pause = usage.pause.max(pause).min(THROTTLE_MAX);
+        usage.pause.as_millis() as i32
+    }
+}
+
+/// Each name once, so that a short request cannot ask for a huge response.
+pub(crate) fn distinct<T: Ord + Clone>(mut names: Vec<T>) -> Vec<T> {
+    let mut seen = BTreeSet::new();
+    names.retain(|name| seen.insert(name.clone()));
+    names
+}

@@ -1,0 +1,103 @@
+//! Finds the topics that a member subscribes to. A connection tries its pattern only once on each name.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::ResponseError as Code;
+use quorate_machine::command::Permission;
+use quorate_node::service::Context;
+use regex_lite::{Regex, RegexBuilder};
+use twox_hash::XxHash3_128;
+
+use crate::caller::{Caller, permit};
+use crate::cluster::Topic;
+use crate::fault::Fault;
+use crate::topics::{self, is_name};
+
+/// The library does not tell a compiled size, so a pattern is tried within each of these. With each are the
+/// steps that it takes for [`NAME_BYTES_PER_STEP`].
+const SIZES: [(usize, usize); 3] = [(4 << 10, 1), (64 << 10, 16), (1 << 20, 256)];
+const NAME_BYTES_PER_STEP: usize = 16;
+const PATTERN_BYTES_MAX: usize = 64 << 10;
+const CAPTURE_BYTES_MAX: usize = 128 << 20;
+
+/// The results of a connection's last pattern. Both it and the names are hashed.
+#[derive(Default)]
+pub(crate) struct Matches {
+    pattern: u128,
+    by_name: BTreeMap<u128, bool>,
+}
+
+fn hash(text: &str) -> u128 {
+    XxHash3_128::oneshot(text.as_bytes())
+}
+
+/// The existing topics that have these names or match the pattern, sorted.
+pub(super) async fn topics(
+    caller: &Caller,
+    context: &Context,
+    names: &[String],
+    pattern: &str,
+) -> Result<Vec<Topic>, Fault> {
+    let mut found = Vec::new();
+    for name in names {
+        caller.spend(1).await?;
+        permit(context, Permission::Consume, name)?;
+        match is_name(name).then(|| caller.service().log(context, name)).transpose().map_err(Fault::from) {
+            Err(fault) if fault.code == Code::UnknownTopicOrPartition => {}
+            log => found.extend(log?.as_ref().map(Topic::of)),
+        }
+    }
+    if !pattern.is_empty() {
+        let mut all = topics::list(caller.service(), context, None).await?;
+        all.retain(|topic| permit(context, Permission::Consume, &topic.name).is_ok());
+        let mut known = std::mem::take(&mut *caller.peer.matches.lock());
+        let done = known.extend(caller, pattern, &all).await;
+        found.extend(all.into_iter().filter(|topic| known.by_name.get(&hash(&topic.name)) == Some(&true)));
+        *caller.peer.matches.lock() = known;
+        done?;
+    }
+    found.sort_by(|one, other| one.name.cmp(&other.name));
+    found.dedup_by(|one, other| one.name == other.name);
+    Ok(found)
+}
+
+impl Matches {
+    /// Tries the new names. If they are too much for one request, the client's retry continues.
+    async fn extend(&mut self, caller: &Caller, pattern: &str, all: &[Topic]) -> Result<(), Fault> {
+        let is_known = self.pattern == hash(pattern) && self.by_name.len() <= 2 * all.len();
+        let new =
+            Vec::from_iter(all.iter().filter(|it| !is_known || !self.by_name.contains_key(&hash(&it.name))));
+        if is_known && new.is_empty() {
+            return Ok(());
+        }
+        let _thread = caller.gateway.threads.share(&*caller.owner).acquire(1).await;
+        let (regex, steps) = compile(pattern)?;
+        if !is_known {
+            *self = Self { pattern: hash(pattern), by_name: BTreeMap::new() };
+        }
+        for Topic { name, .. } in new {
+            self.by_name.insert(hash(name), regex.is_match(name));
+            let spent = caller.spend(steps * name.len().div_ceil(NAME_BYTES_PER_STEP)).await;
+            spent.or(Err(Code::CoordinatorLoadInProgress))?;
+        }
+        Ok(())
+    }
+}
+
+fn compile(pattern: &str) -> Result<(Regex, usize), Fault> {
+    let mut problem = "the pattern is too long".to_owned();
+    for (bytes, steps) in SIZES.into_iter().filter(|_| pattern.len() <= PATTERN_BYTES_MAX) {
+        match RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(bytes).build() {
+            // Matching keeps the places of all groups for each state.
+            Ok(regex) if regex.captures_len() * bytes > CAPTURE_BYTES_MAX => {
+                return Err(Fault::new(
+                    Code::InvalidRegularExpression,
+                    "too many groups; write them as (?:…)",
+                ));
+            }
+            Ok(regex) => return Ok((regex, steps)),
+            Err(error) => problem = error.to_string(),
+        }
+    }
+    Err(Fault::new(Code::InvalidRegularExpression, problem))
+}

@@ -1,0 +1,59 @@
+//! Lists and aborts open transactions, for the native API.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use quorate_node::service::Context;
+use quorate_node::service::error::{CommandError, Unavailable};
+use quorate_node::service::logs::OpenTransaction;
+
+use super::admin::LOOK;
+use super::requests::permit;
+use super::{KIND, Phase, State, Transaction};
+use crate::gateway::Shared;
+use crate::ledger;
+
+const LISTED_MAX: usize = 1000;
+const TOPICS_MAX: usize = 10;
+
+/// The oldest that the caller may see, and whether there are more.
+pub(crate) async fn list(
+    gateway: Arc<Shared>,
+    context: Context,
+) -> Result<(Vec<OpenTransaction>, bool), CommandError> {
+    let now_ms = gateway.service.time_ms(&context);
+    let mut oldest = BTreeSet::new();
+    let mut has_more = false;
+    let note = |_, state: State| {
+        if state.due_ms(state.data_loss_epoch).is_none() || permit(&context, LOOK, &state.id).is_err() {
+            return;
+        }
+        let topics = state.partitions.chunk_by(|one, other| one.topic == other.topic);
+        let open = OpenTransaction {
+            state: format!("{:?}", state.phase()),
+            age_ms: now_ms.saturating_sub(state.started_at_ms),
+            timeout_ms: state.timeout_ms as u64,
+            topics: topics.take(TOPICS_MAX).map(|all| all[0].topic.clone()).collect(),
+            id: state.id,
+        };
+        oldest.insert((Reverse(open.age_ms), open));
+        has_more |= oldest.len() > LISTED_MAX && oldest.pop_last().is_some();
+    };
+    ledger::states(&gateway.service, &context, &ledger::prefix(KIND), note)
+        .await
+        .or(Err(Unavailable::NoQuorum))?;
+    Ok((oldest.into_iter().map(|(_, open)| open).collect(), has_more))
+}
+
+/// Returns whether the id had an undecided transaction. The service has checked the permission.
+pub(crate) async fn abort(gateway: Arc<Shared>, context: Context, id: String) -> Result<bool, CommandError> {
+    let mut own = Transaction::read(&gateway, context, &id).await.or(Err(Unavailable::NoQuorum))?;
+    if own.state.phase() != Phase::Ongoing {
+        return Ok(false);
+    }
+    own.fence(true).await.or(Err(CommandError::Unknown))?;
+    // It is durable. If a partition is down, its deadline completes it.
+    drop(own.complete().await);
+    Ok(true)
+}
