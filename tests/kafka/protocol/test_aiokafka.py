@@ -112,7 +112,7 @@ async def test_administration(bootstrap):
 
 @program
 async def test_a_compacted_topic_is_read_across_its_gaps(bootstrap):
-    topic = create(bootstrap, config={"cleanup.policy": "compact", "min.compaction.lag.ms": "0"})
+    topic = create(bootstrap, config={"cleanup.policy": "compact", "max.compaction.lag.ms": "1"})
     async with AIOKafkaProducer(bootstrap_servers=bootstrap) as producer:
         for key, value in ((b"a", b"1"), (b"b", b"1"), (b"c", b"1"), (b"a", b"2"), (b"c", None)):
             await producer.send(topic, value, key)

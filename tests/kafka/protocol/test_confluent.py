@@ -207,20 +207,23 @@ def test_group_administration(bootstrap, topic):
 
 def test_compaction_keeps_the_latest_and_removes_tombstones(bootstrap):
     compact, producer = {"cleanup.policy": "compact"}, Producer(settings(bootstrap))
-    at_once = compact | {"min.compaction.lag.ms": "0"}
+    at_once = compact | {"max.compaction.lag.ms": "1"}
     # Retention does not apply to a topic that is only compacted.
     configs = (compact, at_once, at_once | {"delete.retention.ms": "0", "retention.ms": "1"})
     recent, compacted, cleaned = topics = [create(bootstrap, config=it) for it in configs]
     sent = [(b"a", b"1"), (b"b", b"1"), (b"empty", b""), (b"a", b"2"), (b"b", None)]
     for topic in topics:
         send(producer, topic, [{"key": key, "value": value} for key, value in sent])
+        # The last batch of a log keeps its tombstones.
+        send(producer, topic, [{"key": b"last", "value": b"1"}])
+    sent.append((b"last", b"1"))
 
     def left(topic):
         got = read_all(bootstrap, topic)
         assert all((it.key(), it.value()) == sent[it.offset()] for it in got)
         return [it.offset() for it in got]
 
-    until("the removal of the tombstone", lambda: left(cleaned) == [2, 3])
-    until("compaction", lambda: left(compacted) == [2, 3, 4])
-    assert left(recent) == [0, 1, 2, 3, 4]
+    until("the removal of the tombstone", lambda: left(cleaned) == [2, 3, 5])
+    until("compaction", lambda: left(compacted) == [2, 3, 4, 5])
+    assert left(recent) == [0, 1, 2, 3, 4, 5]
     assert refusal(send, producer, recent, [{"value": b"no key"}]) == KafkaError.INVALID_RECORD

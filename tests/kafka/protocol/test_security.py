@@ -1,6 +1,8 @@
 """TLS, SASL and permissions."""
 
 import time
+from contextlib import suppress
+from ssl import SSLError
 
 import pytest
 from confluent_kafka import KafkaError, Producer
@@ -277,9 +279,15 @@ def test_the_connection_of_a_deleted_user_stops_working(secured):
         assert records(waiting.fetch(topic)) == [(0, b"before")]
         waiting.send_fetch(topic, 1, wait_ms=20_000)
         secured.cli("user", "delete", user.name)
-        assert link.produce(topic, batch(b"refused")) == (Code.TOPIC_AUTHORIZATION_FAILED, -1)
-        assert link.fetch(topic).error_code == Code.TOPIC_AUTHORIZATION_FAILED
+        # Requests are refused until the connection closes.
+        with suppress(ConnectionError, SSLError):
+            assert link.produce(topic, batch(b"refused")) == (Code.TOPIC_AUTHORIZATION_FAILED, -1)
+            assert link.fetch(topic).error_code == Code.TOPIC_AUTHORIZATION_FAILED
         with secured.leader_link(topic, secured.admin) as admin:
             assert admin.produce(topic, batch(b"after")) == (Code.NONE, 1)
-        assert not waiting.fetched().records, "a fetch that was waiting got a later record"
+        with suppress(ConnectionError, SSLError):
+            assert not waiting.fetched().records, "a fetch that was waiting got a later record"
+        for closed in (link, waiting):
+            with pytest.raises((ConnectionError, SSLError)):
+                closed.read(1)
     assert_login_fails(secured.sasl(*user))

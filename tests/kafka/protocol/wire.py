@@ -10,7 +10,9 @@ from kafka.protocol import admin, consumer, metadata, producer, sasl
 from kafka.record.default_records import DefaultRecordBatchBuilder
 from kafka.record.memory_records import MemoryRecords
 
-MESSAGES = {
+from .definitions import ADDED
+
+MESSAGES = ADDED | {
     name: it for module in (admin, consumer, metadata, producer, sasl) for name, it in vars(module).items()
 }
 
@@ -32,15 +34,19 @@ class Code(IntEnum):
     GROUP_AUTHORIZATION_FAILED = 30
     UNSUPPORTED_SASL_MECHANISM = 33
     UNSUPPORTED_VERSION = 35
+    INVALID_REPLICA_ASSIGNMENT = 39
+    INVALID_CONFIG = 40
     OUT_OF_ORDER_SEQUENCE_NUMBER = 45
     INVALID_PRODUCER_EPOCH = 47
     INVALID_TXN_STATE = 48
     CONCURRENT_TRANSACTIONS = 51
     TRANSACTIONAL_ID_AUTHORIZATION_FAILED = 53
+    SECURITY_DISABLED = 54
     SASL_AUTHENTICATION_FAILED = 58
     UNSUPPORTED_COMPRESSION_TYPE = 76
     INVALID_RECORD = 87
     UNSTABLE_OFFSET_COMMIT = 88
+    UNKNOWN_TOPIC_ID = 100
 
 
 BUSY = (
@@ -107,12 +113,12 @@ class Link:
             self.pending.append((name, version, self.sent))
 
     def read(self, length):
-        data = b""
+        data = bytearray()
         while len(data) < length:
             if not (more := self.socket.recv(length - len(data))):
                 raise ConnectionResetError("closed by the broker")
             data += more
-        return data
+        return bytes(data)
 
     def read_frame(self):
         return self.read(*struct.unpack(">i", self.read(4)))

@@ -1,0 +1,110 @@
+"""What a user must not keep, see or delete, and the details of SCRAM."""
+
+import hashlib
+import hmac
+import json
+from contextlib import suppress
+
+import pytest
+from conformance.harness.common import b64, until
+
+from harness.broker import output
+
+from .tenants import join_share, keyed
+from .wire import Code, Link, batch, settled
+
+SALT = b"sixteen bytes..."
+SALTED = hashlib.pbkdf2_hmac("sha256", b"secret", SALT, 4096)
+
+
+def test_a_share_group_deletes_only_the_subscription_that_it_created(tenant):
+    tenant.create("t")
+    link = tenant.connect(tenant.user(("consume", "queue", "t"), ("consume", "key", "kafka/group/*")))
+    for group in ("own", "replaced"):
+        assert settled(lambda group=group: join_share(link, group, "t")) == Code.NONE
+        assert join_share(link, group, "t", epoch=-1) == Code.NONE
+    path = "queues/t/subscriptions"
+    tenant.http("DELETE", f"{path}/replaced")
+    tenant.http("PUT", f"{path}/replaced", {"order": "key"})
+    tenant.write("t", batch(b"order"))
+    results = link.call("DeleteGroups", 1, groups_names=["own", "replaced"]).results
+    assert [it.error_code for it in results] == [Code.NONE] * 2
+    assert [it["name"] for it in tenant.http("GET", path)["subscriptions"]] == ["replaced"]
+    assert tenant.http("GET", f"{path}/replaced")["stats"]["length"] == 1
+
+
+@pytest.mark.parametrize("revoked", ["", "/tokens/first"], ids=["user", "token"])
+def test_idle_connections_close_with_their_credentials(tenant, revoked):
+    tenant.set_quotas(connections=3)
+    former, current = (tenant.user(("consume", "queue", "*")) for _ in range(2))
+    links = [tenant.connect(former) for _ in range(2)]
+
+    def logs_in():
+        with suppress(ConnectionError), Link(tenant.node.address) as link:
+            return link.login(f"{tenant.name}:{current.name}", current.token).error_code == Code.NONE
+
+    assert not logs_in()
+    tenant.cluster.http("DELETE", f"users/{former.name}{revoked}")
+    for link in links:
+        # The guarantee is 2 s. The rest is for a busy machine.
+        link.socket.settimeout(10)
+        with pytest.raises(ConnectionError):
+            link.read(1)
+    until("a free connection", logs_in)
+    assert tenant.link.metadata().brokers
+
+
+def test_explain_shows_keys_only_to_those_who_may_read_messages(tenant):
+    tenant.http("PUT", "queues/q", {"order": "key"})
+    tenant.write("q", keyed([(b"secret-key", b"value")] * 2))
+    [job] = tenant.http("POST", "queues/q/receive", {"wait_ms": 30_000})["messages"]
+    tenant.http("POST", "queues/q/settle", [{"lease": job["lease"], "outcome": "retry", "delay_ms": 600_000}])
+    for permission, sees in (("peek", True), ("consume", True), ("publish", False)):
+        user = tenant.user((permission, "queue", "q"))
+        answer = tenant.http("GET", "queues/q/subscriptions/default/explain", user=user)
+        assert ("secret-key" in json.dumps(answer)) == sees
+        assert ("secret-key" in output(tenant.run("explain", "q", user=user))) == sees
+
+
+def challenge(link, first):
+    assert link.call("SaslHandshake", 1, mechanism="SCRAM-SHA-256").error_code == Code.NONE
+    return link.call("SaslAuthenticate", 1, auth_bytes=first.encode())
+
+
+def scram(address, name, header="n,,", extension="", binding=None):
+    """Returns the error code of a login whose proof is right."""
+    with Link(address) as link:
+        bare = f"{extension}n={name},r=nonce"
+        answer = challenge(link, header + bare)
+        if answer.error_code:
+            return answer.error_code
+        said = bytes(answer.auth_bytes).decode()
+        last, key = (
+            f"c={b64(binding or header)},{said.split(',')[0]}",
+            hmac.digest(SALTED, b"Client Key", "sha256"),
+        )
+        signature = hmac.digest(hashlib.sha256(key).digest(), f"{bare},{said},{last}".encode(), "sha256")
+        proof = b64(bytes(one ^ other for one, other in zip(key, signature, strict=True)))
+        return link.call("SaslAuthenticate", 1, auth_bytes=f"{last},p={proof}".encode()).error_code
+
+
+@pytest.mark.parametrize(
+    "fault", [{"binding": "y,,"}, {"extension": "m=new,"}, {"header": "n,a=root,"}], ids=["c", "m", "a"]
+)
+def test_scram_checks_every_attribute(tenant, fault):
+    user = tenant.user(("peek", "queue", "*"))
+    new = {"name": user.name, "mechanism": 1, "iterations": 4096, "salt": SALT, "salted_password": SALTED}
+    assert (
+        tenant.link.call("AlterUserScramCredentials", 0, upsertions=[new]).results[0].error_code == Code.NONE
+    )
+    address, name = tenant.node.address, f"{tenant.name}:{user.name}"
+    assert [scram(address, name, it) for it in ("n,,", "y,,", f"n,a={name},")] == [Code.NONE] * 3
+    assert scram(address, name, **fault) == Code.SASL_AUTHENTICATION_FAILED
+
+
+def test_the_salt_of_an_unknown_user_is_the_same_in_every_namespace(tenant):
+    def salt(name):
+        with Link(tenant.node.address) as link:
+            return bytes(challenge(link, f"n,,n={name},r=nonce").auth_bytes).split(b",")[1]
+
+    assert salt("nobody") == salt(f"{tenant.name}:nobody") != salt("another")

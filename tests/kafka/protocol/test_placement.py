@@ -1,0 +1,58 @@
+"""Where the partitions of topics go, and what that means for native queues."""
+
+import os
+import re
+import subprocess
+
+import pytest
+from conformance.harness.common import ENVIRONMENT, until
+
+from harness.broker import output
+
+from .clients import create
+from .wire import Code, Link
+
+
+@pytest.mark.parametrize("is_topic_first", [False, True])
+def test_a_topic_leaves_local_keys_to_a_native_queue(tenant, is_topic_first):
+    def work():
+        output(tenant.run("publish", "orders", "one book", "--key", "anna"))
+        [job] = tenant.http("POST", "queues/orders/receive", {"wait_ms": 30_000})["messages"]
+        parts = {"settle": [{"lease": job["lease"]}], "put": [{"key": "anna/total", "value": "1"}]}
+        tenant.http("POST", f"transact?partition={job['partition']}", parts)
+
+    if is_topic_first:
+        tenant.create("early", 7)
+    tenant.http("PUT", "queues/orders", {"order": "key", "partitions": 4, "shards": 1})
+    tenant.create("clicks", 4)
+    work()
+    topics = [{"name": "clicks", "count": 8, "assignments": None}]
+    [raised] = tenant.link.call("CreatePartitions", 1, topics=topics, timeout_ms=30_000).results
+    assert raised.error_code == Code.NONE
+    work()
+
+
+def test_a_namespace_that_cannot_be_spread_says_so(tenant):
+    tenant.create("wide", 25)
+    refused = tenant.run("namespace", "update", tenant.name, "--partitions", "25", "--shards", "3")
+    assert refused.returncode != 0
+    assert "create another namespace" in refused.stderr
+
+
+def test_dev_spreads_the_leaders_of_a_topic(tmp_path):
+    log = tmp_path / "log"
+    command = [os.environ["QUORATE_BIN"], "dev", "--port-base", "0", "--kafka", "0"]
+    with log.open("w") as file:
+        process = subprocess.Popen(command, cwd=tmp_path, env=ENVIRONMENT, stdout=file, stderr=file)
+    try:
+        address = until("the address", lambda: re.search(r"Kafka at (\S+)\n", log.read_text()))[1]
+        topic = create(address, 25)
+        with Link(address) as link:
+
+            def leaders():
+                return {it.leader_id for it in link.metadata(topic).topics[0].partitions} - {-1}
+
+            until("three leaders", lambda: len(leaders()) == 3)
+    finally:
+        process.kill()
+        process.wait()

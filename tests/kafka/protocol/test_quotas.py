@@ -1,0 +1,101 @@
+"""Every stored byte counts against a quota, but finishing and draining need none."""
+
+import os
+
+from conformance.harness.common import until
+
+from .clients import numbers
+from .tenants import bearing, join_share, send_share_fetch
+from .wire import Code, Transaction, batch, records, settled
+
+
+def test_a_worker_rejoins_and_drains_a_full_namespace(tenant):
+    link, topic_id, member = tenant.link, tenant.create("t", config={"retention.ms": 1}), "a-restarted-worker"
+    tenant.share("g", "t")
+    assert join_share(link, "g", "t", epoch=-1) == Code.NONE
+    tenant.write("t", batch(os.urandom(100_000)))
+    tenant.set_quotas(bytes=50_000)
+    assert link.produce("t", batch(b"more"))[0] != Code.NONE
+
+    assert settled(lambda: join_share(link, "g", "t", member)) == Code.NONE
+    send_share_fetch(link, "g", topic_id, member=member)
+    assert len(records(link.receive().responses[0].partitions[0])) == 1
+    topics = [
+        {"topic_id": topic_id, "partitions": [{"acknowledgement_batches": [{"acknowledge_types": [1]}]}]}
+    ]
+    answer = link.call(
+        "ShareAcknowledge", 1, group_id="g", member_id=member, share_session_epoch=1, topics=topics
+    )
+    assert answer.responses[0].partitions[0].error_code == Code.NONE
+    until("free space", lambda: link.produce("t", batch(b"more")) == (Code.NONE, 1))
+
+
+def test_a_transaction_times_out_above_the_byte_quota(tenant):
+    tenant.create("t")
+    link, own = tenant.link, Transaction(tenant.link, "id", "t")
+    short = link.call("InitProducerId", 1, transactional_id="id", transaction_timeout_ms=5000)
+    own.by, own.who["producer_epoch"] = (short.producer_id, short.producer_epoch), short.producer_epoch
+    own.begin()
+    assert own.produce(os.urandom(100_000)) == (Code.NONE, 0)
+    tenant.set_quotas(bytes=1000)
+    until("the abort", lambda: link.offset_at("t", -1, committed=True).offset == 1)
+    assert records(link.fetch("t", committed=True)) == []
+
+
+def test_a_commit_applies_whole_at_the_key_quota(tenant):
+    tenant.set_quotas(keys=10)
+    tenant.create("t")
+    link, own = tenant.link, Transaction(tenant.link, "id", "t")
+    own.begin()
+    assert own.produce(b"invoice") == (Code.NONE, 0)
+    own.commit_offset("g", 7)
+    for nth in range(11):
+        answer = tenant.node.request(
+            "PUT", f"/v1/kv/{nth}?namespace={tenant.name}", "v", bearing(tenant.root)
+        )
+    assert answer is None or b"QUOTA_REACHED" in answer[1]
+    assert own.end(True) == Code.NONE
+    until("the offset", lambda: link.committed("g", "t", stable=True) == (Code.NONE, 7))
+    assert records(link.fetch("t", committed=True, wait_ms=20_000)) == [(0, b"invoice")]
+    assert link.producer("id") == (own.by[0], own.by[1] + 1)
+
+
+def test_producer_states_count_against_the_byte_quota(tenant):
+    tenant.set_quotas(bytes=100 * 256)
+    tenant.create("t")
+    for producer in range(200):
+        tenant.link.send_batch("t", batch(b"x", by=(producer, 0), sequence=0))
+    assert 80 <= [tenant.link.receipt()[0] for _ in range(200)].count(Code.NONE) <= 100
+    tenant.http("DELETE", "queues/t")
+    until("the quota to return", lambda: tenant.stored_bytes() < 256)
+
+
+def test_stack_traces_count_against_the_byte_quota(tenant):
+    tenant.set_quotas(bytes=2 << 20)
+    tenant.http("PUT", "queues/q", {"max_attempts": 1})
+    tenant.http("POST", "transact", {"publish": [{"queue": "q", "message": {"body": "job"}}] * 1000})
+    for _ in range(10):
+        jobs = tenant.http("POST", "queues/q/receive", {"count": 100, "wait_ms": 30_000})["messages"]
+        failure = {"outcome": "retry", "reason": "failed"}
+        tenant.http(
+            "POST",
+            "queues/q/settle",
+            [failure | {"lease": it["lease"], "stack": os.urandom(2000).hex()} for it in jobs],
+        )
+    assert tenant.http("GET", "queues/q/subscriptions/default")["stats"]["parked"] == 1000
+    assert 2_000_000 < tenant.stored_bytes() <= 2 << 20
+    tenant.http("DELETE", "queues/q")
+    # The idempotency key of the transaction remains.
+    until("the quota to return", lambda: tenant.stored_bytes() < 256)
+
+
+def test_a_rate_quota_throttles_a_producer(tenant):
+    tenant.set_quotas(messages_per_second=100)
+    tenant.create("t")
+    topics = [{"name": "t", "partition_data": [{"records": batch(*numbers(300))}]}]
+    for offset in (0, 300):
+        answer = tenant.link.call("Produce", 8, acks=-1, timeout_ms=30_000, topic_data=topics)
+        [stored] = answer.responses[0].partition_responses
+        assert (stored.error_code, stored.base_offset) == (Code.NONE, offset)
+        # The second pause would be longer if the node had not enforced the first.
+        assert 1000 <= answer.throttle_time_ms <= 3100

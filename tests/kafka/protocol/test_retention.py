@@ -1,0 +1,116 @@
+"""Settings for retention and compaction mean what they mean in Kafka."""
+
+import os
+
+import pytest
+from conformance.harness.common import until
+
+from harness.broker import unique
+
+from .clients import numbers
+from .tenants import creation, keyed
+from .wire import Code, batch, batches
+
+AT_ONCE = {"cleanup.policy": "compact", "max.compaction.lag.ms": 1}
+NO_LAG = {"cleanup.policy": "compact", "min.compaction.lag.ms": 0}
+
+
+def await_cleaning(tenant):
+    """Waits until later records were compacted and expired, so earlier ones have had their turn."""
+    compacted, expired = unique(), unique()
+    tenant.create(compacted, config=AT_ONCE)
+    tenant.create(expired, config={"retention.ms": 1000})
+    for topic in (compacted, expired) * 2:
+        tenant.write(topic, keyed([(b"key", b"value")]))
+    until("cleaning", lambda: 0 not in tenant.offsets(compacted) + tenant.offsets(expired))
+
+
+def test_retention_bytes_does_not_count_compacted_records(tenant):
+    tenant.create("t", config=AT_ONCE | {"cleanup.policy": "compact,delete", "retention.bytes": 200_000})
+    tenant.write("t", keyed([(it, b"quiet") for it in numbers(100)]))
+    for _ in range(12):
+        tenant.write("t", keyed([(b"busy", os.urandom(50_000))]))
+    await_cleaning(tenant)
+    until("compaction", lambda: 110 not in tenant.offsets("t"))
+    assert tenant.offsets("t") == [*range(100), 111]
+
+
+def test_retention_bytes_counts_compressed_bytes(tenant):
+    # Random bytes do not shrink in the store either.
+    repeated, random = batch(*[bytes(30_000)] * 10, codec=1), batch(*map(os.urandom, [30_000] * 10))
+    for topic, data in (("compressed", repeated), ("plain", random)):
+        tenant.create(topic, config={"retention.bytes": 500_000})
+        for _ in range(10):
+            tenant.write(topic, data)
+    until("retention", lambda: tenant.link.offset_at("plain", -2).offset >= 80)
+    assert tenant.offsets("compressed") == list(range(100))
+    # Kafka never goes below the limit.
+    assert tenant.offsets("plain") == list(range(80, 100))
+
+
+def test_compaction_spares_the_active_segment(tenant):
+    configs = {"spared": {}, "aged": {"segment.ms": 1}, "due": AT_ONCE, "full": {"segment.bytes": 25_000}}
+    for topic, config in configs.items():
+        tenant.create(topic, config=NO_LAG | config)
+        for _ in range(10):
+            tenant.write(topic, keyed([(b"key", os.urandom(10_000))]))
+    until("compaction", lambda: tenant.offsets("aged") == tenant.offsets("due") == [9])
+    until("compaction by size", lambda: 5 not in tenant.offsets("full"))
+    assert tenant.offsets("spared") == list(range(10))
+    assert tenant.offsets("full") == [6, 7, 8, 9]
+
+
+@pytest.mark.parametrize("version", [0, 2, 4, 10, 11])
+def test_gaps_do_not_become_records(tenant, version):
+    """Older clients deliver a marker as a record. The small limit ends responses before gaps."""
+    tenant.create("t", config=AT_ONCE)
+    for nth in range(5):
+        tenant.write("t", keyed([(b"%d" % nth, bytes(500)), (b"busy", b"value")]))
+        tenant.write("t", keyed([(b"busy", b"value")] * 3))
+    expected = [(5 * it, b"%d" % it) for it in range(5)] + [(24, b"busy")]
+    until("compaction", lambda: len(tenant.offsets("t")) == len(expected))
+    got, offset = [], 0
+    while offset < 25:
+        topics = [{"topic": "t", "partitions": [{"fetch_offset": offset, "partition_max_bytes": 700}]}]
+        [partition] = tenant.link.call("Fetch", version, topics=topics).responses[0].partitions
+        some = [(it.offset, it.key) for one in batches(partition) for it in one]
+        got, offset = got + some, some[-1][0] + 1
+    assert got == expected
+
+
+def test_an_expired_tombstone_stays_while_it_is_last(tenant):
+    tenant.create("t", config=AT_ONCE | {"delete.retention.ms": 0})
+    for pair in ((b"a", b"1"), (b"b", b"1"), (b"b", None)):
+        tenant.write("t", keyed([pair]))
+    await_cleaning(tenant)
+    assert tenant.offsets("t") == [0, 2]
+    tenant.write("t", keyed([(b"c", b"1")]))
+    until("the removal of the tombstone", lambda: tenant.offsets("t") == [0, 3])
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("remote.log.copy.disable", "false"),
+        ("remote.log.delete.on.disable", "false"),
+        ("message.timestamp.difference.max.ms", str(2**63 - 1)),
+    ],
+)
+def test_the_settings_that_mirror_maker_copies_are_accepted(tenant, name, value):
+    config = {"cleanup.policy": "compact", "retention.ms": "-1", name: value}
+    answer = creation(tenant.link, "t", config=config)
+    assert answer.error_code == Code.NONE
+    assert config.items() <= {it.name: it.value for it in answer.configs}.items()
+
+
+def test_a_refused_topic_is_not_created_automatically(tenant):
+    def ask(name):
+        answer = tenant.link.call("Metadata", 9, topics=[{"name": name}], allow_auto_topic_creation=True)
+        return answer.topics[0].error_code
+
+    assert creation(tenant.link, "t", config={"no.such.setting": 1}).error_code == Code.INVALID_CONFIG
+    assert ask("t") == Code.UNKNOWN_TOPIC_OR_PARTITION
+    until("automatic creation", lambda: ask("other") == Code.NONE)
+    assert [it.name for it in tenant.link.metadata().topics] == ["other"]
+    tenant.create("t")
+    assert ask("t") == Code.NONE
