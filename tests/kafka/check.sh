@@ -16,7 +16,8 @@ lint() {
     "$bin/ruff" check --config "$root/client/python/pyproject.toml" .
     "$bin/ruff" format --config "$root/client/python/pyproject.toml" --check .
     PYTHONPATH='' MYPYPATH=.. "$bin/mypy" --strict --follow-imports silent --python-executable "$python" \
-        --untyped-calls-exclude conformance --untyped-calls-exclude protocol harness differential conftest.py
+        --untyped-calls-exclude conformance --untyped-calls-exclude protocol harness differential conftest.py \
+        overload --exclude /test_
 }
 
 # The arguments go to prepare.sh.

@@ -1,0 +1,1 @@
+"""Generated requests of every shape, and what they cost a node."""
