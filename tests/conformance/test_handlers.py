@@ -301,11 +301,20 @@ def test_a_missing_leader_costs_no_attempt(
     client, target = start(language, timeout_ms=1500), layout.queue()
     source = working(layout, client)
     job = client.job()
+    # A returned transaction that stalls gives up its handler, which other partitions may need.
+    is_released = source.partitions and outcome == "commit"
     with layout.stopped():
         time.sleep(0.3)  # a commit on a connection that still seems open has an unknown outcome
-        for _ in range(2):  # unlike a conflict, it may repeat
-            client.finish(job, outcome, steps=[publish(target, "lost")])
+        client.finish(job, outcome, steps=[publish(target, "lost")])
+        if is_released:
+            time.sleep(8)  # the commit times out, and so does the release
+        else:
             assert client.job() == job
+            client.finish(job, outcome, steps=[publish(target, "lost")])  # unlike a conflict, it may repeat
+            assert client.job() == job
+    if is_released:
+        job = client.job()
+        assert job["attempt"] == 1
     client.finish(job, "commit", steps=[publish(target, "kept")])
     source.reaches(acknowledged=1, failed=0)
     target.reaches(published=1)

@@ -87,6 +87,7 @@ class Node:
 
 class Cluster:
     def __init__(self, nodes):
+        self.probe = "/readyz"
         self.nodes, self.headers = nodes, {}
 
     def http(self, method, path, body=None, headers=()):
@@ -121,7 +122,7 @@ class Cluster:
                 node.resume()
             elif not node.is_up:
                 node.start(self.nodes)
-        until("ready nodes", lambda: all(node.request("GET", "/readyz") for node in self.nodes))
+        until("ready nodes", lambda: all(node.request("GET", self.probe) for node in self.nodes))
         until(
             "voters",
             lambda: sum(it["voter"] for it in self.http("GET", "cluster")["members"]) == len(self.nodes),

@@ -78,6 +78,7 @@ class ShardDown(InShard):
             until("three voters", lambda: layout.lost_shard()["tolerance"] == 1)
             assert {"n4", "n5"} < set(layout.lost_shard()["nodes"])
             added[1].kill()
+            cluster.probe = "/startupz"  # a restarted member is not ready while its shard has no leader
             yield layout
             for node in added:
                 node.check_log()
