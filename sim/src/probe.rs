@@ -145,6 +145,11 @@ impl Points {
         self.odd.set(false);
     }
 
+    /// Turns the `buggify` hooks on or off, and returns whether they were on.
+    pub(crate) fn enable_hooks(&self, on: bool) -> bool {
+        self.odd.replace(on)
+    }
+
     /// How often each site was odd.
     pub(crate) fn fired(&self) -> BTreeMap<String, u64> {
         let sites = self.sites.borrow();

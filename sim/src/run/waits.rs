@@ -21,11 +21,19 @@ const EVALUATE_EVERY: Duration = Duration::from_millis(100);
 
 impl Run {
     pub(super) fn await_setup(&mut self, is_done: impl Fn(&Self) -> bool) -> Result<(), Stop> {
+        let mut has_paused_hooks = false;
         while !is_done(self) {
             if self.world.elapsed() >= OPERATOR_MAX {
                 return Err(self.too_late("setup", "the layout is not ready".into()));
             }
+            // Hooks are faults: if most responses are lost, a request of several entries rarely ends.
+            if self.world.elapsed() >= OPERATOR_MAX / 2 {
+                has_paused_hooks |= self.points.enable_hooks(false);
+            }
             self.step()?;
+        }
+        if has_paused_hooks {
+            self.points.enable_hooks(true);
         }
         Ok(())
     }

@@ -35,8 +35,10 @@ const USED: &[(&str, &[&str])] = &[
     ("Op::PartitionQueue", &[]),
     ("Op::Relay", &[]),
     ("Op::TrimRelayed", &[]),
-    ("rpc ListOffsets", &[]), // in `tests/kafka/`
-    ("Op::CreateLog", &[]),   // in `drills/kafka/`, like the next four
+    ("rpc ListOffsets", &[]), // in `tests/kafka/`, like the next two
+    ("rpc ListTransactions", &[]),
+    ("rpc AbortTransaction", &[]),
+    ("Op::CreateLog", &[]), // in `drills/kafka/`, like the next four
     ("Op::UpdateLog", &[]),
     ("Op::Append", &[]),
     ("Op::Mark", &[]),
