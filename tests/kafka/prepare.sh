@@ -46,6 +46,11 @@ kafkajs() {
     unpack 1 ./*.tgz --directory kafkajs
 }
 
+go_clients() {
+    grep -v '^#' "$here/pins/go.txt" | xargs apt-get download -qq
+    for package in ./*.deb; do dpkg-deb --extract "$package" .; done
+}
+
 librdkafka() {
     local version=4.11.1+2.16.0 cache=${CARGO_HOME:-$HOME/.cargo}/registry/cache
     local crate=rdkafka-sys-$version.crate
@@ -70,6 +75,8 @@ librdkafka() {
 mkdir -p "$work"
 cached clients requirements.txt venv requirements.txt
 if [[ ${1:-} == clients ]]; then exit; fi
+cached go pins/go.txt go_clients
+cached kafka-python-2 pins/kafka-python-2.txt venv pins/kafka-python-2.txt
 cached kafka-python pins/kafka-python.txt venv pins/kafka-python.txt
 cached sources pins/sources.txt kafka_python_sources
 cached quixstreams pins/quixstreams.txt venv pins/quixstreams.txt
