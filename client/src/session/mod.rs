@@ -249,8 +249,8 @@ impl Session {
                         Some(Reason::ProducerFenced | Reason::UnknownProducer) => {
                             unusable = Some((producer, epoch));
                         }
-                        // Said by the server before it asked the state.
-                        Some(Reason::NoSpace) => return Err(status),
+                        // These precede the check for a repetition, so another attempt may still be applied.
+                        Some(Reason::NoSpace | Reason::WrongShard) => return Err(status),
                         _ => {
                             attempts.refused = true;
                             return Err(status);
