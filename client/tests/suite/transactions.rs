@@ -1,6 +1,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use quorate_client::Error;
 
 use crate::fake::pipes::in_memory;
 
@@ -23,4 +24,13 @@ async fn concurrent_transactions_share_a_request() {
 #[tokio::test(start_paused = true)]
 async fn transactions_are_sent_one_per_request_to_an_older_server() {
     assert_eq!(requests(true).await, [1; 20]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_redirected_transaction_without_a_response_has_an_unknown_outcome() {
+    let ([fake], client) = in_memory(Duration::from_secs(10));
+    fake.state.lock().no_commit_stream = true;
+    fake.state.lock().redirects_then_hangs = true;
+    let error = client.transaction().put("1", "").commit().await.unwrap_err();
+    assert!(matches!(error, Error::Unknown { .. }), "{error:?}");
 }

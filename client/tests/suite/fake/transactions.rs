@@ -6,7 +6,7 @@ use quorate_proto::v1;
 use quorate_proto::v1::transactions_server::Transactions;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Fake, refusal};
+use super::{Fake, refusal, status};
 
 type Answer<T> = Result<Response<T>, Status>;
 
@@ -24,6 +24,12 @@ impl Transactions for Fake {
 
     async fn transact(&self, request: Request<v1::TransactRequest>) -> Answer<v1::TransactResponse> {
         self.state.lock().commits.push(1);
+        if self.state.lock().redirects_then_hangs {
+            if self.state.lock().commits.len() == 1 {
+                return Err(status("WRONG_SHARD", &[("shard", "1")]));
+            }
+            return std::future::pending().await;
+        }
         Ok(Response::new(committed(request.get_ref())))
     }
 
