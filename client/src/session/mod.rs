@@ -249,8 +249,7 @@ impl Session {
                         Some(Reason::ProducerFenced | Reason::UnknownProducer) => {
                             unusable = Some((producer, epoch));
                         }
-                        // These precede the check for a repetition, so another attempt may still be applied.
-                        Some(Reason::NoSpace | Reason::WrongShard) => return Err(status),
+                        Some(reason) if is_from_admission(reason) => return Err(status),
                         _ => {
                             attempts.refused = true;
                             return Err(status);
@@ -306,6 +305,18 @@ async fn reopen(channel: &Channel, calls: &Caller, known: &Open) -> Result<Open,
     };
     let opened = Box::pin(stream::client(channel).open(request)).await?.into_inner();
     Ok(Open { producer: opened.producer, epoch: opened.epoch, ..known.clone() })
+}
+
+/// These refusals precede the check for a repetition, so another attempt may have been applied.
+fn is_from_admission(reason: &Reason) -> bool {
+    matches!(
+        reason,
+        Reason::NoSpace
+            | Reason::WrongShard
+            | Reason::UnknownNamespace
+            | Reason::Unauthenticated
+            | Reason::PermissionDenied
+    )
 }
 
 fn is_ended(status: &Status) -> bool {

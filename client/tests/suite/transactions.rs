@@ -27,10 +27,14 @@ async fn transactions_are_sent_one_per_request_to_an_older_server() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_redirected_transaction_without_a_response_has_an_unknown_outcome() {
-    let ([fake], client) = in_memory(Duration::from_secs(10));
-    fake.state.lock().no_commit_stream = true;
-    fake.state.lock().redirects_then_hangs = true;
-    let error = client.transaction().put("1", "").commit().await.unwrap_err();
-    assert!(matches!(error, Error::Unknown { .. }), "{error:?}");
+async fn a_refusal_at_admission_leaves_an_unanswered_attempt_unknown() {
+    let cases =
+        [(1, "WRONG_SHARD"), (2, "UNKNOWN_NAMESPACE"), (2, "UNAUTHENTICATED"), (2, "PERMISSION_DENIED")];
+    for case in cases {
+        let ([fake], client) = in_memory(Duration::from_secs(10));
+        fake.state.lock().no_commit_stream = true;
+        fake.state.lock().refuses_only = Some(case);
+        let error = client.transaction().put("1", "").commit().await.unwrap_err();
+        assert!(matches!(error, Error::Unknown { .. }), "{case:?}: {error:?}");
+    }
 }

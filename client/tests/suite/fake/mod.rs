@@ -75,8 +75,8 @@ pub struct State {
     pub queue_answers: VecDeque<&'static str>,
     /// Like a server from before the commit stream.
     pub no_commit_stream: bool,
-    /// Redirects the first `Transact` call to another shard, and never answers the others.
-    pub redirects_then_hangs: bool,
+    /// Refuses the nth `Transact` call for this reason, and never answers the others.
+    pub refuses_only: Option<(usize, &'static str)>,
     /// Like a server that ignores `arrival`, and waits in vain for the messages of transactions.
     pub in_transit: bool,
     /// How many transactions each request had.

@@ -24,9 +24,10 @@ impl Transactions for Fake {
 
     async fn transact(&self, request: Request<v1::TransactRequest>) -> Answer<v1::TransactResponse> {
         self.state.lock().commits.push(1);
-        if self.state.lock().redirects_then_hangs {
-            if self.state.lock().commits.len() == 1 {
-                return Err(status("WRONG_SHARD", &[("shard", "1")]));
+        let refused = self.state.lock().refuses_only;
+        if let Some((nth, reason)) = refused {
+            if self.state.lock().commits.len() == nth {
+                return Err(status(reason, &[("shard", "1")]));
             }
             return std::future::pending().await;
         }
