@@ -1,4 +1,4 @@
-"""The test's own pods: a client and an S3 store."""
+"""The test's own pods: clients and an S3 store."""
 
 import json
 import shlex
@@ -39,6 +39,11 @@ def start_client(space: Namespace) -> None:
     """An idle pod with the nodes' image, which has no `sleep` of its own."""
     image = space.get("pod quorate-0")["spec"]["containers"][0]["image"]
     start_pod(space, container("client", image, "/scratch/busybox sleep inf"), "cp /bin/busybox /scratch")
+
+
+def start_tools(space: Namespace) -> None:
+    """An idle pod with kcat."""
+    start_pod(space, container("tools", TOOLS_IMAGE, "busybox sleep inf"), "true")
 
 
 def copy_to_client(space: Namespace, file: str, path: str) -> None:
