@@ -1,7 +1,7 @@
 //! Polls other members to detect this node's removal and to exchange changed addresses.
 //!
 //! The leader stops contacting a removed member, so every non-leader periodically asks one member, in
-//! rotation, whether it is still in the cluster.
+//! rotation, whether it is still in the cluster. A leader asks while it has no majority.
 //!
 //! A node that restarts with new addresses is unreachable for the others, and they may have moved too. A node
 //! that has no contact with a leader, or whose addresses differ from those in the membership, therefore polls

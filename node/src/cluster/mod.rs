@@ -91,6 +91,10 @@ impl Task {
         self.parts.find_moved().await;
         self.ask.note_contact(&self.parts);
         if self.parts.leads() && !self.parts.directory.lacks_recovery(&self.parts.replica) {
+            // A leader keeps its role without a majority, also when a recovery has left it out.
+            if !self.parts.replica.is_in_touch() {
+                self.ask.next(&self.parts).await;
+            }
             if !self.parts.describe(&self.parts.replica.membership()).await {
                 self.rounds.promote(&self.parts).await;
             }

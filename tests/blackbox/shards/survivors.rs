@@ -302,3 +302,22 @@ fn repeated_restore_keeps_the_replicas_that_the_directory_had() {
     run(&cluster, &format!("cluster restore {file} --data-dir {}", new.display())).ok();
     assert!(new.join("shards/1.aside-1/log").exists() && !new.join("shards/1.aside-2").exists());
 }
+
+#[test]
+fn leader_that_a_recovery_left_out_rejoins() {
+    let mut cluster = Cluster::start(3, &[]);
+    cluster.converge();
+    let leader = cluster.leader();
+    cluster.kill((leader + 1) % 3);
+    cluster.nodes()[leader].freeze();
+    let survivor = &cluster.nodes()[(leader + 2) % 3];
+    let only = format!(" --endpoint http://{} --timeout 60s", survivor.client_addr);
+    let has_no_leader = || run(&cluster, &format!("cluster recover plan{only}")).code == 0;
+    until("a plan", s(60), || has_no_leader().then_some(()));
+    recover(&cluster, &only);
+    run(&cluster, &format!("queue create q{only}")).ok();
+
+    cluster.nodes()[leader].thaw();
+    until_voters(&cluster, 2);
+    assert!(cluster.nodes()[leader].data_dir.join("aside-1/log").exists());
+}
