@@ -97,8 +97,22 @@ impl Service {
         revision: u64,
     ) -> Result<u64, CommandError> {
         check_plain(name)?;
-        let revision = self.put(context, name, Some(quotas), revision).await?;
-        self.put_partitions(context, name, Some(quotas)).await.map(|()| revision)
+        let result = self.put(context, name, Some(quotas), revision).await;
+        // The revision may have changed by an earlier attempt that ended before the other partitions.
+        let is_conflict = matches!(result, Err(CommandError::Refused(Refusal::RevisionChanged { .. })));
+        if result.is_ok() || is_conflict && self.has_quotas(context, name, quotas)? {
+            self.put_partitions(context, name, Some(quotas)).await?;
+        }
+        result
+    }
+
+    fn has_quotas(&self, context: &Context, name: &str, quotas: NewQuotas) -> Result<bool, CommandError> {
+        let state = self.shard(context)?.state().read();
+        let current = match read::placement(&state, name)? {
+            Some(placed) => placed.quotas,
+            None => read::namespace(&state, name)?.quotas,
+        };
+        Ok(quotas.over(current) == current)
     }
 
     /// Deletes a namespace that has no queues and no keys.

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use quorate_client::partition_of;
+use quorate_client::{Quotas, Reason, partition_of};
 use serde_json::{Value, json};
 
 use super::{add, pin, run, shards, start};
-use crate::harness::{Cluster, s};
+use crate::harness::{Cluster, runtime, s};
 
 const FIRST_SHARD: &str = "now has a data shard";
 
@@ -307,4 +307,26 @@ fn offline_inspect_command_reads_one_partition_at_a_time() {
     assert_eq!(column(&subscriptions[1..], "partition"), [0, 1, 2]);
     run(&cluster, &format!("{inspect} --queue q")).fails(1, &["give --partition, from 0 to 2"]);
     assert_eq!(rows(&cluster, &format!("{inspect} --queue q --partition 1"))[0]["body"], "m11");
+}
+
+#[test]
+fn repeating_an_interrupted_quota_update_reaches_every_partition() {
+    let cluster = Cluster::start(1, &[]);
+    run(&cluster, "namespace update default --partitions 64 --shards 1 --timeout 120s").ok();
+    runtime().block_on(async {
+        let namespaces = cluster.client(s(120)).namespaces();
+        let show = async |name| namespaces.show(name).await.expect("a namespace");
+        let revision = show("default").await.revision;
+        let quotas = Quotas { queues: 7, ..Quotas::default() };
+        let update = || namespaces.update("default", quotas, Some(revision));
+        let has_begun = async { while show("default@0").await.revision == revision {} };
+        tokio::select! {
+            _ = update() => {}
+            () = has_begun => {}
+        }
+
+        let conflict = update().await.expect_err("the revision has changed");
+        assert_eq!(conflict.reason(), Some(&Reason::RevisionChanged));
+        assert_eq!(show("default@1").await.quotas, quotas);
+    });
 }
