@@ -166,6 +166,10 @@ impl Operator {
         }
     }
 
+    pub(crate) fn finalize(&self) {
+        self.ask("finalize", async |desk| desk.client.cluster().raise_version(None).await.map(drop));
+    }
+
     pub(crate) fn back_up(&self) -> Rc<Cell<Vec<Bytes>>> {
         self.ask("back up", async |desk| {
             let mut backup = desk.client.cluster().backup(None).await?;

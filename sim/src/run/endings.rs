@@ -6,11 +6,14 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
+use quorate_machine::Versions;
+
 use super::{Run, Stop};
 use crate::disk::Loss;
 use crate::faults::majority_of;
 use crate::plan::Ending;
 use crate::seed::Rng;
+use crate::world::NEXT;
 
 /// Work between healthy partitions finishes within this.
 const PROGRESS_MAX: Duration = Duration::from_secs(10);
@@ -43,6 +46,9 @@ impl Run {
         self.operator.pause_balancing(true);
         self.await_operator()?;
         self.await_members()?;
+        if matches!(ending, Ending::Full | Ending::Down) {
+            self.finish_the_upgrade()?;
+        }
         self.catch_up()?;
         let catalogue = self.world.catalogue();
         let layout = &self.plan.layout;
@@ -60,6 +66,25 @@ impl Run {
         }
         self.operator.pause_balancing(false);
         self.await_operator()
+    }
+
+    /// Older formats confirm an outbox as a whole, so one impaired partition delays the others.
+    fn finish_the_upgrade(&mut self) -> Result<(), Stop> {
+        let is_current = |run: &Self| {
+            let replicas = run.world.replicas();
+            replicas.iter().all(|it| it.shard.replica.active_version() >= Versions::OWN.writes)
+        };
+        if is_current(self) {
+            return Ok(());
+        }
+        let nodes = Vec::from_iter(0..self.world.nodes.len());
+        self.stop_nodes(&nodes);
+        self.world.nodes.iter().for_each(|node| node.install(NEXT));
+        self.start_nodes(&nodes)?;
+        self.operator.finalize();
+        self.await_operator()?;
+        self.until(self.settle_max(), "operator", "every shard has the new format", is_current)?;
+        self.await_members()
     }
 
     fn fill_a_partition(&mut self, rng: &mut Rng) -> Result<bool, Stop> {
