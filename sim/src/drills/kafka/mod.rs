@@ -1,5 +1,6 @@
 //! Tests Kafka transactions over three shards, an idempotent producer, compaction, trimming and a group,
-//! while nodes crash and are cut off. Then it restores a backup that was taken under load.
+//! while nodes crash and are cut off, and an operator's aborts race with commits. Then it restores a backup
+//! that was taken under load.
 
 mod group;
 pub(super) mod peer;
@@ -31,6 +32,8 @@ const PLAIN: Place = ("plain", 2);
 /// What each transaction writes to.
 const PLACES: [Place; 4] = [(EVENTS, 0), (EVENTS, 1), (EVENTS, 2), COMPACTED];
 const WRITERS: usize = 4;
+/// By the operator.
+const ABORTS: usize = 2;
 
 /// Only backups are delayed.
 pub(super) fn hooks() -> Profile {
@@ -49,6 +52,8 @@ enum Fate {
 struct History {
     /// By number: each transaction's writer and fate.
     transactions: RefCell<Vec<(usize, Fate)>>,
+    /// The transactions whose abort was confirmed to the operator.
+    aborted: RefCell<BTreeSet<u64>>,
     /// The confirmed records of the idempotent producer.
     plain: Cell<u64>,
     /// How many of them were deleted.
@@ -70,6 +75,10 @@ impl History {
 
     fn below(&self, end: u64) -> u64 {
         self.rng.borrow_mut().below(end)
+    }
+
+    fn wants_an_abort(&self) -> bool {
+        !self.is_closed.get() && self.aborted.borrow().len() < ABORTS && self.below(3) == 0
     }
 
     fn with(&self, fate: Fate) -> BTreeSet<u64> {
@@ -129,6 +138,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         trim(stage, &history)?;
         stage.until("transactions commit", |_| history.with(Fate::Committed).len() >= goal)?;
     }
+    stage.until("the operator aborts transactions", |_| history.aborted.borrow().len() >= ABORTS)?;
     settle(stage)?;
     let backup = loss::back_up(stage)?;
     history.is_closed.set(true);
@@ -183,19 +193,26 @@ fn trim(stage: &mut Stage, history: &History) -> Outcome {
 }
 
 fn start_load(stage: &mut Stage) -> Rc<History> {
-    let (transactions, plain, trimmed, is_closed, has_ended) = Default::default();
-    let history =
-        Rc::new(History { transactions, plain, trimmed, is_closed, has_ended, rng: stage.rng.fork().into() });
+    let (transactions, aborted, plain, trimmed, is_closed, has_ended) = Default::default();
+    let history = Rc::new(History {
+        transactions,
+        aborted,
+        plain,
+        trimmed,
+        is_closed,
+        has_ended,
+        rng: stage.rng.fork().into(),
+    });
     let (own, host, books) =
         (Rc::clone(&history), Rc::clone(&stage.world.clients[LOAD]), Rc::clone(&stage.books));
-    stage.add_load(move |_| {
+    stage.add_load(move |operator| {
         let (history, host, books) = (Rc::clone(&own), Rc::clone(&host), Rc::clone(&books));
         async move {
             let (history, report) = (&*history, |done: Outcome| {
                 done.err().into_iter().for_each(|why| drop(books.broken.replace(Some(why))))
             });
             let choose = || (!history.is_closed.get()).then(|| history.below(4) > 0);
-            let writer = |nth| Writer { peer: Peer::new(&host), history, nth };
+            let writer = |nth| Writer { peer: Peer::new(&host), operator: &operator, history, nth };
             let transact = async |nth| report(writer(nth).run(choose).await.map_err(told));
             let write =
                 async { report(writer::write_plainly(&mut Peer::new(&host), history).await.map_err(told)) };
@@ -268,6 +285,7 @@ fn check(stage: &mut Stage, history: &Rc<History>, is_whole: bool) -> Outcome {
             logs[3].last().is_some_and(|last| !is_whole || Some(last) == found.last()),
             "compaction has lost the latest value",
         ),
+        (found.is_disjoint(&history.aborted.borrow()), "a transaction that the operator aborted is visible"),
         (logs[3].len() < found.len(), "nothing was compacted"),
         (start == history.trimmed.get(), "the log does not start where it was trimmed"),
         (plain.iter().copied().eq(start..end), "the idempotent producer has a gap or a duplicate"),

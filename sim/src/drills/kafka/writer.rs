@@ -1,5 +1,6 @@
 //! Kafka producers: transactional ones, which write a number to every partition, and an idempotent one.
 
+use futures::future::join;
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::txn_offset_commit_request::{
@@ -8,6 +9,7 @@ use kafka_protocol::messages::txn_offset_commit_request::{
 use kafka_protocol::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, TransactionalId, TxnOffsetCommitRequest,
 };
+use quorate_client::Client;
 use tokio::time::sleep;
 
 use super::group::group;
@@ -31,8 +33,14 @@ pub(super) async fn write_plainly(peer: &mut Peer, history: &History) -> Result<
     Ok(())
 }
 
+async fn is_listed(operator: &Client, writer: usize) -> bool {
+    let listed = operator.queues().kafka_transactions().await;
+    listed.is_ok_and(|(open, _)| open.iter().any(|transaction| transaction.id == name(writer)))
+}
+
 pub(super) struct Writer<'a> {
     pub peer: Peer,
+    pub operator: &'a Client,
     pub history: &'a History,
     pub nth: usize,
 }
@@ -42,7 +50,7 @@ impl Writer<'_> {
         TransactionalId(name(self.nth).into())
     }
 
-    /// Runs transactions, with `choose` deciding each, until that says to stop. Only a timeout may fence it.
+    /// Runs transactions, with `choose` deciding each, until that says to stop.
     pub(super) async fn run(mut self, mut choose: impl FnMut() -> Option<bool>) -> Result<(), Code> {
         loop {
             let id = Some(self.id());
@@ -80,9 +88,24 @@ impl Writer<'_> {
         }
         self.history.decide(number, if commits { Fate::Unknown } else { Fate::Hidden });
         let end = EndTxnRequest::default().with_transactional_id(id).with_producer_id(by.id.into());
-        self.peer
-            .call(&end.with_producer_epoch(by.epoch).with_committed(commits), 3, |it| it.error_code)
-            .await?;
+        let end = end.with_producer_epoch(by.epoch).with_committed(commits);
+        let is_contested =
+            commits && self.history.wants_an_abort() && is_listed(self.operator, self.nth).await;
+        let abort = async {
+            is_contested
+                && matches!(self.operator.queues().abort_kafka_transaction(&name(self.nth)).await, Ok(true))
+        };
+        let finish = async {
+            if is_contested {
+                sleep(ms(self.history.below(40))).await;
+            }
+            self.peer.call(&end, 3, |it| it.error_code).await
+        };
+        let (is_aborted, finished) = Box::pin(join(abort, finish)).await;
+        if is_aborted {
+            self.history.aborted.borrow_mut().insert(number);
+        }
+        finished?;
         self.history.decide(number, if commits { Fate::Committed } else { Fate::Hidden });
         // A late batch must not be stored, so its number stays hidden.
         if self.history.below(4) == 0 {

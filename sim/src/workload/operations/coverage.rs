@@ -35,10 +35,10 @@ const USED: &[(&str, &[&str])] = &[
     ("Op::PartitionQueue", &[]),
     ("Op::Relay", &[]),
     ("Op::TrimRelayed", &[]),
-    ("rpc ListOffsets", &[]), // in `tests/kafka/`, like the next two
-    ("rpc ListTransactions", &[]),
+    ("rpc ListOffsets", &[]),      // in `tests/kafka/`
+    ("rpc ListTransactions", &[]), // in `drills/kafka/`, like the next six
     ("rpc AbortTransaction", &[]),
-    ("Op::CreateLog", &[]), // in `drills/kafka/`, like the next four
+    ("Op::CreateLog", &[]),
     ("Op::UpdateLog", &[]),
     ("Op::Append", &[]),
     ("Op::Mark", &[]),
