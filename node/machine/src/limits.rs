@@ -141,13 +141,17 @@ pub const APPEND_MESSAGES_MAX: usize = 65_536;
 pub const APPEND_INDEXED_MESSAGES_MAX: usize = 10_000;
 /// What a producer's state in a partition counts against the byte quota.
 pub const APPENDER_BYTES: u64 = 256;
+/// At the byte quota, transactions still begin while its producers count less than this.
+pub const APPENDERS_RESERVE_BYTES: u64 = 256 * APPENDER_BYTES;
 /// A namespace at its byte quota still records this much of failure reasons and progress.
 pub const FAILURES_RESERVE_BYTES: u64 = 1 << 20;
 /// The keys beyond its quota that [`QuotaUse::Reserve`](crate::command::QuotaUse) allows a KV.
 pub const KV_RESERVE_KEYS: u64 = 16_384;
 /// The same for bytes.
 pub const KV_RESERVE_BYTES: u64 = 4 << 20;
-/// How often retention looks at a log whose oldest chunk has an event time in the future.
+/// Compaction spares a record no longer once its namespace has used half of its byte quota.
+pub const SPARED_NEAR_QUOTA_MS: u64 = 10_000;
+/// How often a log is checked whose next chunk has an event time in the future, or is spared by compaction.
 pub const RETAIN_RECHECK_MS: u64 = 60_000;
 /// The batches of a producer that a partition recognizes when they are repeated.
 pub const APPENDER_BATCHES: usize = 5;

@@ -122,4 +122,6 @@ pub enum Act {
     ChangeBalancing = 33,
     /// A shard without surviving replicas was founded again.
     RefoundShard = 34,
+    /// An operator aborted a Kafka transaction. It needs version 7.
+    AbortTransaction = 35,
 }

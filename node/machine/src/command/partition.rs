@@ -197,6 +197,9 @@ pub struct Definition {
     /// Set if it is a log queue.
     #[prost(message, optional, tag = "12")]
     pub log: Option<super::LogSettings>,
+    /// How many partitions of a log queue may have given out offsets before. Since version 7.
+    #[prost(uint32, tag = "13")]
+    pub used_partitions: u32,
 }
 
 /// A subscription in a [`Definition`].

@@ -99,6 +99,7 @@ impl Op {
             Op::Transact(one) if one.quota_use != 0 => "writing beyond a quota",
             Op::Append(one) if one.sent_bytes.is_some() => "the size of a batch",
             Op::CreateSub(one) if one.is_share_group => "marking a share group",
+            Op::RecordAudit(one) if one.act() == super::Act::AbortTransaction => "recording an abort",
             Op::AvoidPartitions(_) => "avoiding a partition",
             _ => return Ok(()),
         };

@@ -11,7 +11,9 @@ use quorate_simpoint::{Bug, planted};
 
 use super::{Hidden, info, size, state};
 use crate::command::Compaction;
+use crate::limits::{RETAIN_RECHECK_MS, SPARED_NEAR_QUOTA_MS};
 use crate::message::{DELAYED, EXPIRES, IDENTIFIED, KEYED, PRIORITISED, RecordFields};
+use crate::quotas;
 use crate::store::{Read, Store, StoreError};
 use crate::subs::{chunks, sweep};
 use crate::tables::chunk::{self, Chunk, Columns};
@@ -80,13 +82,18 @@ fn index<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, settings: Compaction) -> Res
         return Ok(Progress::WaitsUntil(tx.now_ms.saturating_add(BLOCKED_RETRY_MS)));
     }
     let Hidden { mut info, is_aborted, .. } = Hidden::of(&tx.rows, id, true, &chunk)?;
-    let due_ms = chunk.published_at_ms().saturating_add(size::spared_for_ms(tx.queue(id)?, &chunk, &info));
+    let due_ms = chunk.published_at_ms().saturating_add(spared_for_ms(tx, id, &chunk, &info)?);
     if due_ms > tx.now_ms {
-        return Ok(Progress::WaitsUntil(due_ms));
+        // The namespace may fill up meanwhile. All logs check at the same time, so they share an entry.
+        let recheck_ms = (tx.now_ms - tx.now_ms % RETAIN_RECHECK_MS).saturating_add(RETAIN_RECHECK_MS);
+        return Ok(Progress::WaitsUntil(due_ms.min(recheck_ms)));
     }
     let from = log.indexed_to.max(chunk.first);
     let (mut to, mut replaced) = (chunk.end().min(from + STEP_MESSAGES), Vec::new());
     if is_aborted && !planted(Bug::AbortedRecordSupersedes) {
+        if is_last(tx, id, &chunk)? {
+            return Ok(Progress::Idle);
+        }
         to = chunk.end();
         replaced.extend(from..to);
     } else {
@@ -110,14 +117,34 @@ fn index<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, settings: Compaction) -> Res
     Ok(Progress::Made)
 }
 
+/// Replaced records must not use up the byte quota.
+fn spared_for_ms<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    chunk: &Chunk,
+    info: &LogChunk,
+) -> Result<u64, StoreError> {
+    let age_ms = size::spared_for_ms(tx.queue(id)?, chunk, info);
+    if age_ms <= SPARED_NEAR_QUOTA_MS {
+        return Ok(age_ms);
+    }
+    let namespace = tx.namespace(id.namespace)?;
+    let is_half_full = quotas::check_bytes(namespace, namespace.stored_bytes()).is_err();
+    Ok(if is_half_full { SPARED_NEAR_QUOTA_MS } else { age_ms })
+}
+
+/// The last chunk stays, as in Kafka. Many clients cannot pass a gap at the end of a log.
+fn is_last<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -> Result<bool, StoreError> {
+    Ok(tx.version >= JOINS && chunk.end() == tx.queue(id)?.next_position)
+}
+
 fn purge<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, settings: Compaction) -> Result<Progress, StoreError> {
     let log = *state(tx, id)?;
     let next = chunk::at_or_after(&tx.rows, id, log.purged_to)?;
     let Some(chunk) = next.filter(|it| it.end() <= log.indexed_to) else { return Ok(Progress::Idle) };
     let info = info(&tx.rows, id, &chunk)?;
     if info.has_tombstones {
-        // As in Kafka, the log ends with a record. Many clients cannot pass a gap at its end.
-        if tx.version >= JOINS && chunk.end() == tx.queue(id)?.next_position {
+        if is_last(tx, id, &chunk)? {
             return Ok(Progress::Idle);
         }
         let due_ms = info.indexed_at_ms.saturating_add(settings.tombstone_ms);

@@ -77,7 +77,7 @@ pub(crate) fn retained_after(queue: &Queue, oldest: &Chunk, info: &LogChunk) -> 
     let [kept, dirty] = weights(queue, oldest, info);
     let bytes = size.kept.saturating_sub(kept) / BYTE;
     if log.compaction.is_some() {
-        return bytes.saturating_sub(size.segment_bytes.min(size.dirty.saturating_sub(dirty) / BYTE));
+        return bytes.saturating_sub(size.dirty.saturating_sub(dirty) / BYTE);
     }
     bytes + size.uncounted_to.saturating_sub(oldest.bytes_up_to(oldest.end()))
 }

@@ -25,6 +25,9 @@ pub(super) fn of<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, name: &str) -> Resul
     (found.partitions, found.queue) = (row.partitions(), row.settings);
     found.origin = row.origin().unwrap_or(0);
     found.log = if row.log.is_some() { super::log_settings(&tx.rows, id)? } else { None };
+    if found.log.is_some() && tx.version >= crate::versions::JOINS {
+        found.used_partitions = found.partitions;
+    }
     for (name, sub) in lookup::subs(&tx.rows, id)? {
         let Forwarding { rules, owner, .. } = row::get(&tx.rows, &key::forward(sub))?.unwrap_or_default();
         found.subs.push(SubDefinition {
@@ -122,6 +125,10 @@ pub(super) fn adopt<S: Store>(
     set_partitions(tx, id, (namespace, &name), (wanted.partitions, wanted.origin))?;
     if let Some(settings) = &wanted.log {
         super::log_queue::configure(tx, id, settings)?;
+        if found.is_none() && own < Some(wanted.used_partitions) {
+            // It was lost. Its offsets jump like its positions, because groups still have the old ones.
+            crate::log::state(tx, id)?.base = tx.queue(id)?.next_position;
+        }
     }
     let mut old = of(tx, id, &name)?.subs;
     let identity =

@@ -4,10 +4,12 @@
 //! returns how many partitions need the queue's new definition.
 
 use crate::command::PartitionQueue;
-use crate::store::{Store, StoreError};
-use crate::tables::QueueId;
+use crate::store::{Read, Store, StoreError};
+use crate::tables::{Key, QueueId, key, row};
 use crate::tx::Tx;
 use crate::versions::JOINS;
+
+const SEARCHED_QUEUES_MAX: usize = 4096;
 
 /// A queue with `before` partitions is about to get those of the command.
 pub(super) fn on_count<S: Store>(
@@ -19,12 +21,14 @@ pub(super) fn on_count<S: Store>(
     let PartitionQueue { partitions, remaps_keys, is_idempotent, .. } = *command;
     let is_topic = tx.version >= JOINS && tx.queue(id)?.log.is_some();
     let claims = !is_topic || !tx.queue(id)?.subs.is_empty();
+    let is_sole_user = is_topic && claims && !has_peer_with_workers(tx, id, before)?;
     let row = tx.namespace(id.namespace)?;
     let keys_before = if row.partitioned_queues == 0 { 0 } else { row.key_partitions };
     // The same number with `remaps_keys` lets a queue take over the local keys.
     let takes_over = remaps_keys && before == partitions && !is_idempotent;
     // A Kafka client cannot confirm that other queues lose them.
-    let follow = remaps_keys && before == keys_before && (!is_topic || row.partitioned_queues == 1);
+    let follow =
+        remaps_keys && before == keys_before && (!is_topic || is_sole_user || row.partitioned_queues == 1);
     if keys_before == 0 {
         row.has_unclaimed_keys = !claims;
     } else if takes_over || row.has_unclaimed_keys && !is_topic {
@@ -34,6 +38,21 @@ pub(super) fn on_count<S: Store>(
     }
     row.key_partitions = partitions;
     Ok(partitions.max(keys_before))
+}
+
+/// Whether another queue with this partition count may have subscriptions.
+fn has_peer_with_workers<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, count: u32) -> Result<bool, StoreError> {
+    let mut from = key::queue_names(id.namespace);
+    let end = from.end();
+    for _ in 0..SEARCHED_QUEUES_MAX {
+        let Some((place, value)) = tx.rows.first(&from, &end)? else { return Ok(false) };
+        let (queue, partitions) = row::to_queue_name(&value)?;
+        if queue != id.queue && partitions == count && !tx.queue(QueueId { queue, ..id })?.subs.is_empty() {
+            return Ok(true);
+        }
+        from = Key::read(&place)?.next();
+    }
+    Ok(true)
 }
 
 /// A partitioned queue has got a subscription for native workers.

@@ -9,7 +9,8 @@ use super::messages::Messages;
 use crate::command::{Append, Mark, Marker, OnFull, Sequence};
 use crate::error::{Done, Stop};
 use crate::limits::{
-    APPEND_INDEXED_MESSAGES_MAX, APPENDER_BATCHES, APPENDER_BYTES, APPENDER_TTL_MS, PUBLISH_MESSAGES_MAX,
+    APPEND_INDEXED_MESSAGES_MAX, APPENDER_BATCHES, APPENDER_BYTES, APPENDER_TTL_MS, APPENDERS_RESERVE_BYTES,
+    PUBLISH_MESSAGES_MAX,
 };
 use crate::log::{self, Appending, compact};
 use crate::message::KEYED;
@@ -116,6 +117,14 @@ pub(crate) fn mark<S: Store>(tx: &mut Tx<'_, S>, command: &Mark) -> Done {
         (if command.serial == 0 { row.serial } else { command.serial }, command.marker() == Marker::Begin);
     if serial < row.serial || serial == row.serial && begins {
         return Ok(Reply::Done);
+    }
+    if row.due_ms == 0
+        && tx.version >= JOINS
+        && tx.namespace(id.namespace)?.appender_bytes >= APPENDERS_RESERVE_BYTES
+        && let Err(refusal) = quotas::check_bytes(tx.namespace(id.namespace)?, APPENDER_BYTES)
+    {
+        // An unknown producer has nothing to resolve.
+        return if begins { Err(refusal.into()) } else { Ok(Reply::Done) };
     }
     // An earlier transaction is still open only if its coordinator has lost data.
     let commits = command.marker() == Marker::Commit && serial == row.serial;

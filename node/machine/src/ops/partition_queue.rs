@@ -47,7 +47,8 @@ pub(super) fn set_count<S: Store>(
     let PartitionQueue { ref create, partitions, lacks_partitions, .. } = *command;
     let targets_end = local_keys::on_count(tx, id, before, command)?;
     definitions::set_partitions(tx, id, (&bind(&create.namespace, 0), &create.name), (partitions, id.queue))?;
-    let definition = definitions::of(tx, id, &create.name)?;
+    let mut definition = definitions::of(tx, id, &create.name)?;
+    definition.used_partitions = definition.used_partitions.min(before);
     check(tx, id, &definition)?;
     if lacks_partitions {
         return Err(Refusal::TooFewPartitions(partitions).into());

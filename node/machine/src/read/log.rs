@@ -98,6 +98,8 @@ pub struct AppenderInfo {
     pub used_at_ms: u64,
     /// The first offset of its open transaction.
     pub open_from: Option<u64>,
+    /// See [`crate::command::Mark::serial`].
+    pub serial: u64,
 }
 
 /// Describes a queue, in the partition that `namespace` names.
@@ -295,11 +297,11 @@ pub fn appenders(
     while found.len() < PAGE_MAX as usize
         && let Some((place, value)) = store.first(&from, &end)?
     {
-        let Appender { epoch, batches, used_at_ms, transaction, .. } = row::decode(&place, value)?;
+        let Appender { epoch, batches, used_at_ms, transaction, serial, .. } = row::decode(&place, value)?;
         let last_sequence = batches.last().map(|last| (last.sequence + last.count - 1) & i32::MAX as u32);
         let open_from = transaction.checked_sub(base);
         let (producer, owner) = key::Fields::of(&place).appender()?;
-        found.push(AppenderInfo { producer, owner, epoch, last_sequence, used_at_ms, open_from });
+        found.push(AppenderInfo { producer, owner, epoch, last_sequence, used_at_ms, open_from, serial });
         from = Key::read(&place)?.next();
     }
     Ok(found)

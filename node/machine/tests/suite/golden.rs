@@ -123,7 +123,7 @@ fn entries(version: u32) -> Vec<Bytes> {
     entries.extend((version >= 3).then(|| crate::batched::everything_new(version)));
     entries.extend((version >= 5).then(|| encode((1_020, crate::exchanges::everything_new()))));
     entries.extend(entries_of_version_6().filter(|_| version >= 6).map(|ops| encode((1_021, ops))));
-    entries.extend((version >= 7).then(|| encode((1_022, crate::partitions::joins::everything_new()))));
+    entries.extend(entries_of_version_7().filter(|_| version >= 7).map(|ops| encode((1_022, ops))));
     entries
 }
 
@@ -454,4 +454,8 @@ fn entries_of_version_6() -> impl Iterator<Item = Vec<Op>> {
         .chain([crate::catalogue::everything_new()])
         .chain([vec![crate::partitions::add_partition(1)], crate::partitions::everything_new()])
         .chain([crate::logs::everything_new()])
+}
+
+fn entries_of_version_7() -> impl Iterator<Item = Vec<Op>> {
+    [crate::partitions::joins::everything_new(), crate::logs::new_in_version_7()].into_iter()
 }

@@ -144,6 +144,7 @@ fn newer() -> Vec<Op> {
         partitions::everything_new(),
         partitions::joins::everything_new(),
         crate::logs::everything_new(),
+        crate::logs::new_in_version_7(),
     ]
     .concat()
 }

@@ -1,7 +1,12 @@
 //! What counts towards a log's retention, its compaction and its namespace's quota.
 
-use quorate_machine::command::{Batch, DeleteQueue, Put, PutNamespace, QuotaUse, Quotas, Transact};
-use quorate_machine::limits::{APPENDER_BYTES, APPENDER_TTL_MS, KV_RESERVE_BYTES, RETAIN_RECHECK_MS};
+use quorate_machine::command::{
+    Batch, CreateQueue, DeleteQueue, OnFull, PutNamespace, QueueSettings, Quotas, Retain,
+};
+use quorate_machine::limits::{
+    APPEND_INDEXED_MESSAGES_MAX, APPENDER_BYTES, APPENDER_TTL_MS, APPENDERS_RESERVE_BYTES, ENTRY_ROWS,
+    KV_RESERVE_BYTES, RETAIN_RECHECK_MS, SPARED_NEAR_QUOTA_MS,
+};
 use quorate_machine::reply::Refusal;
 use quorate_machine::versions::OUTBOXES;
 
@@ -122,4 +127,75 @@ fn coordinators_have_a_bounded_reserve_and_can_always_finish() {
     assert!(!fits(0, QuotaUse::Normal));
     assert_eq!((0..999).find(|nth| !fits(*nth, QuotaUse::Reserve)), Some(KV_RESERVE_BYTES >> 15));
     assert!(fits(999, QuotaUse::Exempt));
+}
+
+#[test]
+fn largest_batch_for_an_indexed_queue_touches_a_few_rows_per_record() {
+    let count = APPEND_INDEXED_MESSAGES_MAX as u64;
+    let retain = Retain { latest_per_key: true, ..Retain::default() };
+    for queue in [
+        QueueSettings { retain, ..QueueSettings::default() },
+        QueueSettings { max_length: count, on_full: OnFull::DropOldest.into(), ..QueueSettings::default() },
+    ] {
+        let mut world = World { unchecked: true, ..World::new() };
+        world.ok(CreateQueue { name: LOG.into(), queue, ..CreateQueue::default() });
+        let batch = |keys: std::ops::Range<u64>| {
+            append(&Vec::from_iter(keys.map(|key| record(&key.to_string(), "v"))), None)
+        };
+        // Each record then replaces a chunk of its own.
+        (0..count).for_each(|key| drop(world.ok(batch(key..key + 1))));
+        world.ok(batch(0..count));
+        assert!(world.rows() <= 5 * count + ENTRY_ROWS, "{} rows with {queue:?}", world.rows());
+        assert!(world.one(batch(0..count + 1).into()).is_err());
+    }
+}
+
+#[test]
+fn retention_does_not_count_what_waits_for_the_compaction_lag() {
+    let mut world = World::with_log(with_segment(1000, 2500));
+    world.append(&large("quiet"), None);
+    (0..9).for_each(|_| _ = world.append(&large("busy"), None));
+    world.pass(SEGMENT_MS);
+    assert_eq!(offsets(&world), [0, 9]);
+}
+
+#[test]
+fn compaction_spares_little_once_half_of_the_quota_is_used() {
+    let configs = vec![LogConfig { name: "cleanup.policy".into(), value: "compact".into() }];
+    let mut world = World::with_log(LogSettings { configs, ..compacted() });
+    (0..3).for_each(|_| _ = world.append(&large("a"), None));
+    world.pass(RETAIN_RECHECK_MS);
+    assert_eq!(offsets(&world), [0, 1, 2]);
+    set_quota(&mut world, 3500);
+    world.pass(RETAIN_RECHECK_MS);
+    assert_eq!(offsets(&world), [2]);
+
+    world.append(&large("a"), None);
+    world.pass(SPARED_NEAR_QUOTA_MS - 1);
+    assert_eq!(offsets(&world), [2, 3]);
+    world.pass(1);
+    assert_eq!(offsets(&world), [3]);
+}
+
+#[test]
+fn transactions_begin_within_a_reserve_and_always_end() {
+    let mut world = World { unchecked: true, ..World::with_log(LogSettings::default()) };
+    set_quota(&mut world, 1);
+    let refused = (0..999).find(|producer| world.one(mark(*producer, 0, 1, Marker::Begin).into()).is_err());
+    assert_eq!(refused, Some(APPENDERS_RESERVE_BYTES / APPENDER_BYTES));
+    (0..999).for_each(|producer| drop(world.ok(mark(producer, 0, 1, Marker::Abort))));
+    assert_eq!(read::namespace(&world.store, "default").expect("it exists").bytes, APPENDERS_RESERVE_BYTES);
+}
+
+#[test]
+fn last_aborted_batch_stays_until_a_record_follows() {
+    let mut world = World::with_log(compacted());
+    world.ok(mark(1, 0, 1, Marker::Begin));
+    world.append(&large("a"), Some(Sequence { producer: 1, is_transactional: true, ..Sequence::default() }));
+    world.ok(mark(1, 0, 1, Marker::Abort));
+    for first in [0, 1] {
+        world.pass(LAG_MS);
+        assert_eq!(world.records(false)[0].0, first);
+        world.append(&large("b"), None);
+    }
 }

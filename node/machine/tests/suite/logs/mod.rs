@@ -7,8 +7,8 @@ mod rules;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
-    Append, Compaction, CreateLog, CreateSub, LogConfig, LogSettings, Mark, Marker, Op, Publish, Sequence,
-    Tick, TrimLog, UpdateLog,
+    Append, Compaction, CreateLog, CreateSub, LogConfig, LogSettings, Mark, Marker, Op, Publish, Put,
+    QuotaUse, Sequence, Tick, Transact, TrimLog, UpdateLog,
 };
 use quorate_machine::limits::{APPEND_MESSAGES_MAX, SUBSCRIPTIONS_MAX};
 use quorate_machine::message::{Message, RecordFields};
@@ -134,6 +134,20 @@ pub fn everything_new() -> Vec<Op> {
         append(&[record("a", "2")], Some(sequence)).into(),
         Mark { owner: 9, ..mark(7, 1, 1, Marker::Abort) }.into(),
         trim(1).into(),
+    ]
+}
+
+/// The same for the fields of version 7, after [`everything_new`].
+pub fn new_in_version_7() -> Vec<Op> {
+    let write = |key: &str, quota_use: QuotaUse| {
+        let put = vec![Put { key: key.into(), value: "1".into(), ..Put::default() }];
+        Transact { put, quota_use: quota_use.into(), ..Transact::default() }
+    };
+    vec![
+        Append { sent_bytes: Some(20), ..append(&[record("c", &"3".repeat(40))], None) }.into(),
+        CreateSub { is_share_group: true, ..subscribe("shared") }.into(),
+        write("$kafka/reserved", QuotaUse::Reserve).into(),
+        write("$kafka/exempt", QuotaUse::Exempt).into(),
     ]
 }
 
