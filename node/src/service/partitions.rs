@@ -1,5 +1,6 @@
 //! Adds partitions to namespaces and queues. Partition `k` of `shop` is the hidden namespace `shop@k`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::try_join_all;
@@ -197,7 +198,11 @@ impl Service {
                 let (shard, _placing) = Box::pin(self.0.directory.choose_shard()).await?;
                 add(have.len(), shard).await?;
             } else {
-                try_join_all((have.len()..wanted).take(AT_ONCE).map(|k| add(k, have[k % distinct]))).await?;
+                // The first partitions may share a shard, if they are older than the others' shards.
+                let mut seen = BTreeSet::new();
+                let shards = Vec::from_iter(have.iter().filter(|shard| seen.insert(**shard)).take(distinct));
+                let missing = (have.len()..wanted).take(AT_ONCE);
+                try_join_all(missing.map(|k| add(k, *shards[k % shards.len()]))).await?;
             }
         }
     }

@@ -39,20 +39,39 @@ struct Used {
     looked_at: Instant,
     /// All that was used is paid for then.
     until: Instant,
+    /// The end of the debt that borrowers have made.
+    borrowed_until: Instant,
+    /// Like `until`, for the half of the rate that the others get meanwhile.
+    share_until: Instant,
 }
 
 impl Used {
+    fn new(per_second: u64, now: Instant) -> Self {
+        let until = now.checked_sub(BURST).unwrap_or(now);
+        Self { per_second, looked_at: until, until, borrowed_until: until, share_until: until }
+    }
+
     /// Uses so much, or says how long it takes until that is possible.
     fn take(&mut self, amount: u64, now: Instant, debt_max: Duration) -> Result<Duration, Duration> {
         if self.per_second == 0 {
             return Ok(Duration::ZERO);
         }
-        let until = self.until.max(now.checked_sub(BURST).unwrap_or(now));
-        if until > now + debt_max {
+        let earliest = now.checked_sub(BURST).unwrap_or(now);
+        let until = self.until.max(earliest);
+        let takes_us = u128::from(amount) * 1_000_000 / u128::from(self.per_second);
+        let takes = Duration::from_micros(u64::try_from(takes_us).unwrap_or(u64::MAX));
+        if debt_max.is_zero() && now < self.borrowed_until {
+            if self.share_until > now {
+                return Err(self.share_until.min(until) - now);
+            }
+            self.share_until = self.share_until.max(earliest) + 2 * takes;
+        } else if until > now + debt_max {
             return Err(until - now);
         }
-        let takes_us = u128::from(amount) * 1_000_000 / u128::from(self.per_second);
-        self.until = until + Duration::from_micros(u64::try_from(takes_us).unwrap_or(u64::MAX));
+        self.until = until + takes;
+        if !debt_max.is_zero() {
+            self.borrowed_until = self.until;
+        }
         Ok(self.until.saturating_duration_since(now))
     }
 }
@@ -82,14 +101,15 @@ fn borrow(
             if all.len() >= REMEMBERED {
                 all.retain(|_, used| now < used.until.max(used.looked_at) + BURST);
             }
-            let begins = now.checked_sub(BURST).unwrap_or(now);
-            let new = Used { per_second: 0, looked_at: begins, until: begins };
-            all.entry(whose.to_owned()).or_insert(new)
+            all.entry(whose.to_owned()).or_insert_with(|| Used::new(0, now))
         }
     };
     if now >= used.looked_at + LOOK_INTERVAL {
+        // A debt that was made at another rate does not count.
+        if let Some(changed) = per_second().filter(|rate| *rate != used.per_second) {
+            *used = Used::new(changed, now);
+        }
         used.looked_at = now;
-        used.per_second = per_second().unwrap_or(used.per_second);
     }
     used.take(amount, now, debt_max)
 }
@@ -163,6 +183,26 @@ mod tests {
         assert!(take(&all, "b", 1_000_000, || Some(100)).is_ok(), "whoever begins may");
         assert!(take(&all, "b", 1, || Some(100)).is_err_and(|wait| wait > Duration::from_secs(9_000)));
         assert!((0..9).all(|_| take(&all, "c", 1_000_000, || Some(0)).is_ok()), "0 is no bound");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn borrowers_leave_half_of_the_rate_to_the_others() {
+        let all = Mutex::default();
+        let mut taken = [0, 0];
+        for _ in 0..20_000 {
+            taken[0] += u32::from(borrow(&all, "a", 1, || Some(100), BURST).is_ok());
+            taken[1] += u32::from(take(&all, "a", 1, || Some(100)).is_ok());
+            tokio::time::advance(Duration::from_millis(1)).await;
+        }
+        assert!(taken.iter().all(|count| (1000..=1150).contains(count)), "{taken:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn changing_the_rate_cancels_the_debt() {
+        let all = Mutex::default();
+        assert!(take(&all, "a", 1000, || Some(1)).is_ok());
+        tokio::time::advance(LOOK_INTERVAL).await;
+        assert!(take(&all, "a", 1, || Some(1000)).is_ok());
     }
 
     #[tokio::test(start_paused = true)]

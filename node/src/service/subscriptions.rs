@@ -110,13 +110,15 @@ impl Service {
             read::explain(state, context.namespace(), queue, subscription)
         });
         let ((mut obstacles, _), applied_index) = look.await?;
-        // A key is part of its message.
+        // Keys and header values are part of their messages.
         let may = |permission| context.permit(Need::To(permission, Subject::Queue(queue))).is_ok();
         if !may(Permission::Peek) && !may(Permission::Consume) {
             for obstacle in &mut obstacles {
                 if let Obstacle::Retrying { key, .. }
                 | Obstacle::Blocked { key, .. }
                 | Obstacle::KeyParked { key, .. }
+                | Obstacle::RateLimit { tenant: key, .. }
+                | Obstacle::ConcurrencyLimit { tenant: key, .. }
                 | Obstacle::Held { key, .. } = obstacle
                 {
                     key.clear();

@@ -89,7 +89,13 @@ impl Caller {
         Ok(())
     }
 
-    /// Both, for topics with their numbers of partitions. Each partition may get copies of its topic's name.
+    /// Takes what is still missing for a response of this size.
+    pub(crate) fn reserve_in_total(&self, bytes: usize) -> Result<(), Fault> {
+        let reserved = self.usage.lock().response_bytes;
+        self.reserve(bytes.saturating_sub(reserved))
+    }
+
+    /// Steps and memory for topics with their numbers of partitions, each of which may repeat the name.
     pub(crate) async fn spend_on_partitions(&self, topics: Vec<(&str, usize)>) -> Result<(), Fault> {
         self.spend(topics.iter().map(|(_, count)| count.max(&1)).sum()).await?;
         self.reserve(topics.iter().map(|(name, count)| count * 2 * (name.len() + ITEM_BYTES)).sum())

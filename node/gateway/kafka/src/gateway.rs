@@ -12,6 +12,8 @@ use crate::cluster::brokers::{self, Brokers};
 use crate::limits::{REQUEST_BUDGET_BYTES, RESPONSE_BUDGET_BYTES, WAITING_BUDGET_BYTES};
 use crate::{connection, groups, topics, transactions};
 
+const PATTERN_PLACES: usize = 8;
+
 /// The gateway's settings.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -43,8 +45,12 @@ pub(crate) struct Shared {
     pub(crate) requests: Budget,
     pub(crate) waiting: Budget,
     pub(crate) responses: Budget,
-    /// The threads that may decompress, or match a pattern, at once.
+    /// The threads that may compress or decompress at once.
     pub(crate) threads: Budget,
+    /// One pattern is matched at a time.
+    pub(crate) pattern_turn: tokio::sync::Mutex<()>,
+    /// The places in the queue for that, so that no namespace has them all.
+    pub(crate) pattern_places: Budget,
     pub(crate) withheld: topics::withheld::Withheld,
     pub(crate) brokers: Brokers,
     pub(crate) topics: topics::Known,
@@ -69,6 +75,8 @@ impl Gateway {
             waiting: Budget::new(WAITING_BUDGET_BYTES),
             responses: Budget::new(RESPONSE_BUDGET_BYTES),
             threads: Budget::new(tokio::runtime::Handle::current().metrics().num_workers().max(2)),
+            pattern_turn: Default::default(),
+            pattern_places: Budget::new(PATTERN_PLACES),
             withheld: Default::default(),
             brokers: brokers::Brokers::default(),
             topics: topics::Known::default(),
@@ -90,6 +98,7 @@ impl Gateway {
         }
         shared.spawn(brokers::keep_asking(Arc::clone(&shared)));
         shared.spawn(transactions::keep_deadlines(Arc::clone(&shared)));
+        shared.spawn(transactions::orphans::keep_resolving(Arc::clone(&shared)));
         shared.spawn(groups::keep_expiring(Arc::clone(&shared)));
         Some(Self { addr, _stop: stop.drop_guard() })
     }

@@ -80,6 +80,14 @@ pub(crate) async fn states<T: prost::Message + Default>(
     .await
 }
 
+/// The text field that a state starts with, if this is its first key.
+pub(crate) fn first_text(entry: &KvEntry) -> Option<&str> {
+    // It follows the number of parts, and the field's tag.
+    let mut rest = entry.value.get(2..).filter(|_| entry.key.ends_with("00"))?;
+    let length = prost::decode_length_delimiter(&mut rest).ok()?;
+    std::str::from_utf8(rest.get(..length)?).ok()
+}
+
 /// One state, which is empty if there is none, and how often the shard has lost data.
 pub(crate) async fn load<T: prost::Message + Default>(
     service: &Service,

@@ -24,14 +24,17 @@ const WAITING_MAX: usize = 64;
 /// So many that were right are remembered.
 const KNOWN_MAX: usize = 1024;
 
+/// A user, and the hash of a password with a key of this process.
+type KnownPassword = (u64, [u8; 32]);
+
 /// Looks at passwords.
 pub struct Passwords {
     runner: Arc<dyn DiskRunner>,
     draw: Box<dyn Fn() -> [u8; 16] + Send + Sync>,
     looks: Semaphore,
     waiting: Semaphore,
-    /// Of each user's revision, the hash of the password that was right, with a key of this process.
-    known: Mutex<BTreeMap<(u64, u64), [u8; 32]>>,
+    /// The last result for each password that has been right, with the user's revision.
+    known: Mutex<BTreeMap<KnownPassword, (u64, bool)>>,
     key: [u8; 16],
 }
 
@@ -61,12 +64,18 @@ impl Passwords {
         let Self { looks, waiting, known, key, .. } = self;
         let quick: [u8; 32] =
             Sha256::new().chain_update(key).chain_update(password.expose()).finalize().into();
-        let of = (caller.user, caller.revision);
-        if hash.is_some() && known.lock().get(&of) == Some(&quick) {
-            return Ok(true);
+        let of = (caller.user, quick);
+        let cached =
+            || known.lock().get(&of).filter(|it| hash.is_some() && it.0 == caller.revision).map(|it| it.1);
+        if let Some(is_right) = cached() {
+            return Ok(is_right);
         }
         let _waits = waiting.try_acquire().map_err(|_| Busy)?;
         let _look = looks.acquire().await.map_err(|_| Busy)?;
+        // When a user changes, all its connections ask at once.
+        if let Some(is_right) = cached() {
+            return Ok(is_right);
+        }
         let password = password.clone();
         let is_right = self.beside(move || match &hash {
             Some(hash) => PasswordHash::new(hash).is_ok_and(|hash| {
@@ -74,13 +83,14 @@ impl Passwords {
             }),
             None => hashed(&password, [0; 16]).is_none(),
         });
-        let is_right = is_right.await.unwrap_or(false);
-        if is_right {
-            let mut known = known.lock();
+        let Some(is_right) = is_right.await else { return Ok(false) };
+        let mut known = known.lock();
+        // Caching any other wrong password would show by the timing which users exist.
+        if is_right || known.contains_key(&of) {
             if known.len() >= KNOWN_MAX {
                 known.pop_first(); // the user that was made first; it pays once more
             }
-            known.insert(of, quick);
+            known.insert(of, (caller.revision, is_right));
         }
         Ok(is_right)
     }
@@ -133,6 +143,7 @@ mod tests {
         // Remembered, whatever the hash is; and not for another revision, nor for nobody.
         let other = "$argon2id$nonsense".to_owned();
         assert!(is(1, Some(&other), &right).await && !is(1, Some(&other), &wrong).await);
-        assert!(!is(2, Some(&other), &right).await && !is(1, None, &right).await);
+        assert!(!is(1, None, &right).await && !is(2, Some(&other), &right).await);
+        assert!(!is(2, Some(&hash), &right).await, "a former password is verified once for each revision");
     }
 }

@@ -87,7 +87,7 @@ impl Service {
         Ok(reply::<Transact>(&served.shard, pending.answer().await)?.versions.first().copied().unwrap_or(0))
     }
 
-    /// The namespaces in a shard that have keys with a prefix.
+    /// The namespaces in a shard that have keys with a prefix; all of them for an empty one.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -99,7 +99,8 @@ impl Service {
                 let (page, more) = read::namespaces(state, &after, PAGE_MAX)?;
                 for one in page {
                     after = one.name;
-                    let is_used = !read::kv_keys(state, &after, prefix, "", 1)?.0.is_empty();
+                    let is_used =
+                        prefix.is_empty() || !read::kv_keys(state, &after, prefix, "", 1)?.0.is_empty();
                     found.extend(is_used.then(|| after.clone()));
                 }
                 Ok::<_, read::ReadError>(more)

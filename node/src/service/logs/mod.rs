@@ -347,6 +347,8 @@ impl Service {
         let create = CreateSub { namespace: context.namespace().into(), is_share_group, ..create };
         match self.propose(&context.vouched(true), create).await {
             Err(CommandError::Refused(Refusal::SubscriptionExists(_))) => Ok(false),
+            // It exists, and reaches the other partitions later.
+            Err(CommandError::InTransit(_)) => Ok(true),
             done => done.map(|sub| sub.created),
         }
     }

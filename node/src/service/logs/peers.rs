@@ -5,8 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use quorate_machine::command::{Permission, Subject};
+use quorate_machine::command::{Act, Permission, Subject};
 use quorate_machine::read;
+use quorate_machine::reply::Refusal;
+use quorate_terms::limits::NODE_NAME_BYTES_MAX;
+use quorate_terms::names::KAFKA_PREFIX;
 
 use crate::cluster::directory::hosts;
 use crate::service::access::Need;
@@ -143,15 +146,31 @@ impl Service {
         let key = format!("kafka/transaction/{id}");
         let may = |permission| context.permit(Need::To(permission, Subject::Key(&key)));
         may(Permission::Manage).or_else(|_| may(Permission::Publish))?;
-        match self.current_gateway(context).await? {
-            Some(gateway) => gateway.abort(context.clone(), id).await,
-            None => Ok(false),
+        let Some(gateway) = self.current_gateway(context).await? else { return Ok(false) };
+        let is_aborted = gateway.abort(context.clone(), id.clone()).await?;
+        if is_aborted {
+            self.record_abort(context, &id).await;
         }
+        Ok(is_aborted)
     }
 
-    async fn current_gateway(&self, context: &Context) -> Result<Option<Arc<dyn Gateway>>, QueryError> {
+    /// Adds an operator's abort of a transaction to the audit log.
+    pub async fn record_abort(&self, context: &Context, id: &str) {
+        let mut subject = format!("{}/{id}", context.owner());
+        subject.truncate(subject.floor_char_boundary(NODE_NAME_BYTES_MAX));
+        self.note(&context.vouched(true), Act::AbortTransaction, subject, true).await;
+    }
+
+    /// `None` if there is neither a gateway nor a transactional id.
+    async fn current_gateway(&self, context: &Context) -> Result<Option<Arc<dyn Gateway>>, CommandError> {
         self.query(context, [Need::Something], |state| read::namespace(state, context.namespace())).await?;
-        Ok(self.0.gateway.read().as_ref().and_then(Weak::upgrade))
+        let gateway = self.0.gateway.read().as_ref().and_then(Weak::upgrade);
+        let prefix = format!("{KAFKA_PREFIX}transaction/");
+        if gateway.is_none() && !self.ledger(context, &prefix, "")?.entries.is_empty() {
+            let problem = "its leader does not serve Kafka: start every node with --kafka-addr";
+            return Err(Refusal::Invalid { field: "namespace", problem: problem.into() }.into());
+        }
+        Ok(gateway)
     }
 
     /// Calls the gateway of another node.

@@ -16,6 +16,7 @@ use crate::wire::table::{self, string};
 const HEADERS_BYTES_MAX: usize = FRAME_BYTES_MAX as usize - (8 << 10);
 /// A field's two lengths and its type.
 const FIELD_OVERHEAD_BYTES: usize = 6;
+const KEY_HEADER: &str = "x-quorate-key";
 
 pub(crate) struct Outbound<'a> {
     pub(crate) exchange: ShortString,
@@ -76,8 +77,10 @@ fn of_native(delivery: &Delivery<Bytes>) -> Vec<u8> {
     };
     let headers =
         headers.iter().filter(|(name, _)| !is_own(name)).map(|(name, value)| (name.as_str(), &value[..]));
-    let headers =
-        table::encode(&fitting(headers.chain((!key.is_empty()).then(|| ("x-quorate-key", &key[..])))));
+    // The key goes first, so that it fits.
+    let own_key = (!key.is_empty()).then(|| (KEY_HEADER, &key[..]));
+    let headers = headers.filter(|(name, _)| key.is_empty() || *name != KEY_HEADER);
+    let headers = table::encode(&fitting(own_key.into_iter().chain(headers)));
     let (timestamp, mut all) = ((delivery.published_at_ms / 1000).to_be_bytes(), Properties::default());
     for (property, name) in MIRRORED {
         all[property] = delivery.meta.header(name);

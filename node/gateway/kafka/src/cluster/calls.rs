@@ -22,7 +22,7 @@ pub(super) struct Call {
     secret: Option<String>,
     #[prost(bytes = "bytes", optional, tag = "5")]
     scram_key: Option<Bytes>,
-    #[prost(oneof = "Kind", tags = "10, 11, 12, 13, 14, 15, 16, 17")]
+    #[prost(oneof = "Kind", tags = "10, 11, 12, 13, 14, 15, 16, 17, 18")]
     pub(super) kind: Option<Kind>,
 }
 
@@ -54,6 +54,9 @@ pub(super) enum Kind {
     /// Answer: the same, with their offsets.
     #[prost(message, tag = "17")]
     Ends(Ends),
+    /// Transactions that are open in a partition.
+    #[prost(message, tag = "18")]
+    Resolve(Marks),
 }
 
 #[derive(Clone, prost::Message)]

@@ -24,7 +24,7 @@ use crate::fault::Fault;
 use crate::gateway::Shared;
 use crate::limits::CALL_TIMEOUT;
 use crate::topics;
-use crate::transactions::operator;
+use crate::transactions::{operator, orphans};
 pub(crate) use calls::Topic;
 use calls::{Answer, Call, End, Ends, Kind, Marks, Names, Topics, Widen};
 
@@ -111,6 +111,9 @@ fn carry_out(gateway: Arc<Shared>, call: Call) -> BoxFuture<'static, Result<Byte
                 while service.add_partitions(&context, &namespace, partitions, shards).await? < partitions {}
             }
             Kind::Marks(Marks { all }) => service.mark(&service.admit_node(namespace)?, all).await?,
+            Kind::Resolve(Marks { all }) => {
+                orphans::resolve(&gateway, service.admit_node(namespace)?, all).await?
+            }
         }
         Ok(Bytes::new())
     })
@@ -217,6 +220,13 @@ pub(crate) async fn mark(gateway: &Arc<Shared>, marks: impl Iterator<Item = Mark
     };
     let answers = futures::future::join_all(Vec::from_iter(by_shard.into_iter().map(send))).await;
     answers.into_iter().try_for_each(|answer| answer.map(drop))
+}
+
+/// Has the coordinator decide on transactions that are open in a partition.
+pub(crate) async fn resolve(gateway: &Arc<Shared>, namespace: &str, all: Vec<Mark>) -> Result<(), Fault> {
+    let home = gateway.service.shard_for(&Target::Namespace(namespace.into()));
+    let call = Call::of_node(namespace, Kind::Resolve(Marks { all }));
+    ask_leader(gateway, home, call, CALL_TIMEOUT).await.map(drop)
 }
 
 /// The first offset and the end of those partitions whose shards answer.

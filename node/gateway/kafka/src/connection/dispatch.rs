@@ -12,7 +12,6 @@ use quorate_node::service::send_budget::Permit;
 use super::old_versions::Translation;
 use super::scram;
 use crate::caller::Caller;
-use crate::limits::SMALL_BYTES_MAX;
 use crate::{cluster, groups, log, share, topics, transactions};
 
 /// Which node handles a request.
@@ -215,18 +214,18 @@ pub(crate) async fn handle(
     if let Some((shard, frame)) = shard.zip(frame)
         && let Ok(answer) = cluster::forward(caller, shard, frame).await
     {
-        return Some(with_memory(caller, answer));
+        return with_memory(caller, answer);
     }
     let response = run(caller, head, body)?.await.filter(|_| !caller.closes())?;
-    Some(with_memory(caller, response.frame))
+    with_memory(caller, response.frame)
 }
 
-/// A large response that nobody reads keeps its namespace from sending further large requests.
-fn with_memory(caller: &Caller, frame: Bytes) -> Response {
+/// Closes the connection if its namespace has too many responses that nobody reads.
+fn with_memory(caller: &Caller, frame: Bytes) -> Option<Response> {
     let permits = std::mem::take(&mut *caller.permits.lock());
-    let mut memory = std::mem::take(&mut caller.usage.lock().memory);
-    if permits.is_empty() && frame.len() > SMALL_BYTES_MAX {
-        memory.push(caller.gateway.requests.share(&*caller.owner).charge(frame.len()));
+    if permits.is_empty() {
+        caller.reserve_in_total(frame.len()).ok()?;
     }
-    Response { frame, _permits: permits, memory }
+    let memory = std::mem::take(&mut caller.usage.lock().memory);
+    Some(Response { frame, _permits: permits, memory })
 }

@@ -160,9 +160,12 @@ impl Connection {
             tracing::debug!("closing a Kafka connection: its request has {length} bytes");
             return None;
         }
-        let share = || self.gateway.requests.share(owner.unwrap_or_default());
-        let mut permit =
-            if length > SMALL_BYTES_MAX { Some(share().acquire(length * factor).await) } else { None };
+        // A slow sender must not hold the memory for decoding.
+        let budget = if factor == 1 { &self.gateway.requests } else { &self.gateway.waiting };
+        let mut permit = None;
+        if length > SMALL_BYTES_MAX {
+            permit = Some(budget.share(owner.unwrap_or_default()).acquire(length).await);
+        }
         let mut frame = BytesMut::with_capacity(length);
         frame.extend_from_slice(key);
         while frame.len() < length {
@@ -170,8 +173,9 @@ impl Connection {
             (from.take(missing).read_buf(&mut frame).await.ok()? > 0).then_some(())?;
         }
         // Heartbeats and other tiny requests never wait.
-        if permit.is_none() && length * factor > SMALL_BYTES_MAX {
-            permit = Some(share().acquire(length * factor).await);
+        if factor > 1 && length * factor > SMALL_BYTES_MAX {
+            permit =
+                Some(self.gateway.requests.share(owner.unwrap_or_default()).acquire(length * factor).await);
         }
         Some((frame.freeze(), permit))
     }

@@ -6,6 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use kafka_protocol::ResponseError as Code;
+use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use kafka_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use kafka_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
@@ -111,28 +112,44 @@ fn of_cluster(fault: Fault) -> Fault {
     }
 }
 
+async fn check_change(
+    caller: &Caller,
+    user: &str,
+    mechanism: i8,
+    new: Option<&ScramCredentialUpsertion>,
+) -> Result<(), Fault> {
+    caller.spend_on_change(if new.is_some() { mechanism } else { !mechanism }, user).await?;
+    if !(1..=2).contains(&mechanism) {
+        return Err(Code::UnsupportedSaslMechanism.into());
+    }
+    if new.is_some_and(|it| !ITERATIONS.contains(&it.iterations) || it.salt.len() > 256) {
+        return Err(Fault::new(
+            Code::UnacceptableCredential,
+            "use 4096 to 16384 iterations, and a short salt",
+        ));
+    }
+    Ok(())
+}
+
 pub(super) async fn alter(
     caller: &Caller,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
     let deletions = request.deletions.iter().map(|it| (&it.name, it.mechanism, None));
+    let upsertions = request.upsertions.iter().map(|it| (&it.name, it.mechanism, Some(it)));
+    let changes = Vec::from_iter(deletions.chain(upsertions));
     let mut results = BTreeMap::new();
-    for (user, mechanism, new) in
-        deletions.chain(request.upsertions.iter().map(|it| (&it.name, it.mechanism, Some(it))))
-    {
+    // An invalid change keeps all those of its user from being applied.
+    for &(user, mechanism, new) in &changes {
+        let checked = check_change(caller, user, mechanism, new).await;
+        if let known @ Ok(()) = results.entry(user).or_insert(Ok(())) {
+            *known = checked.map_err(of_cluster);
+        }
+    }
+    for (user, mechanism, new) in changes {
+        let Some(known @ Ok(())) = results.get_mut(user) else { continue };
         let change = async {
-            caller.spend_on_change(if new.is_some() { mechanism } else { !mechanism }, user).await?;
-            let bits = if (1..=2).contains(&mechanism) {
-                256 * mechanism as u32
-            } else {
-                Err(Code::UnsupportedSaslMechanism)?
-            };
-            if new.is_some_and(|it| !ITERATIONS.contains(&it.iterations) || it.salt.len() > 256) {
-                return Err(Fault::new(
-                    Code::UnacceptableCredential,
-                    "use 4096 to 16384 iterations, and a short salt",
-                ));
-            }
+            let bits = 256 * mechanism as u32;
             let verifier = new.map(|it| Scram {
                 bits,
                 iterations: it.iterations.cast_unsigned(),
@@ -142,11 +159,7 @@ pub(super) async fn alter(
             });
             Ok(caller.service().set_scram(&admit(caller).await?, user, bits, verifier).await?)
         };
-        let done = change.await.map_err(of_cluster);
-        // A user's first error counts.
-        if let known @ Ok(()) = results.entry(user).or_insert(Ok(())) {
-            *known = done;
-        }
+        *known = change.await.map_err(of_cluster);
     }
     let listed = |(user, done): (&StrBytes, Result<(), Fault>)| {
         build!(AlterUserScramCredentialsResult {

@@ -1,11 +1,13 @@
 //! Finds the topics that a member subscribes to. A connection tries its pattern only once on each name.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use kafka_protocol::ResponseError as Code;
 use quorate_machine::command::Permission;
 use quorate_node::service::Context;
 use regex_lite::{Regex, RegexBuilder};
+use tokio::time::{Instant, sleep};
 use twox_hash::XxHash3_128;
 
 use crate::caller::{Caller, permit};
@@ -17,6 +19,7 @@ use crate::topics::{self, is_name};
 /// steps that it takes for [`NAME_BYTES_PER_STEP`].
 const SIZES: [(usize, usize); 3] = [(4 << 10, 1), (64 << 10, 16), (1 << 20, 256)];
 const NAME_BYTES_PER_STEP: usize = 16;
+const SLOW: Duration = Duration::from_millis(5);
 const PATTERN_BYTES_MAX: usize = 64 << 10;
 const CAPTURE_BYTES_MAX: usize = 128 << 20;
 
@@ -70,18 +73,29 @@ impl Matches {
         if is_known && new.is_empty() {
             return Ok(());
         }
-        let _thread = caller.gateway.threads.share(&*caller.owner).acquire(1).await;
-        let (regex, steps) = compile(pattern)?;
+        let (regex, steps) = in_turn(caller, || compile(pattern)).await?;
         if !is_known {
             *self = Self { pattern: hash(pattern), by_name: BTreeMap::new() };
         }
         for Topic { name, .. } in new {
-            self.by_name.insert(hash(name), regex.is_match(name));
+            self.by_name.insert(hash(name), in_turn(caller, || regex.is_match(name)).await);
             let spent = caller.spend(steps * name.len().div_ceil(NAME_BYTES_PER_STEP)).await;
             spent.or(Err(Code::CoordinatorLoadInProgress))?;
         }
         Ok(())
     }
+}
+
+/// Runs work on a pattern. Slow work is followed by an equal pause, which leaves the threads to other tasks.
+async fn in_turn<T>(caller: &Caller, work: impl FnOnce() -> T) -> T {
+    let _place = caller.gateway.pattern_places.share(&*caller.owner).acquire(1).await;
+    let _turn = caller.gateway.pattern_turn.lock().await;
+    let began = Instant::now();
+    let result = work();
+    if began.elapsed() > SLOW {
+        sleep(began.elapsed()).await;
+    }
+    result
 }
 
 fn compile(pattern: &str) -> Result<(Regex, usize), Fault> {

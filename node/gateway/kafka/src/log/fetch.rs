@@ -22,12 +22,12 @@ use crate::topics::settings::Configs;
 use crate::wire::encode::{Writer, messages};
 use crate::wire::{message_sets, topic_name};
 
-/// A fetch that has too little so far reads again at most this often.
+/// A fetch that has too little so far reads again after this time, which doubles.
 const REREAD_AFTER: Duration = Duration::from_millis(10);
 
 /// How often a fetch reads that got no watch, or no memory to wait.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The reads of one fetch within a gap of a partition.
+/// The reads of one fetch within the gaps of its partitions.
 const GAP_READS_MAX: usize = 32;
 /// The first version with topic ids.
 const BY_ID: i16 = 13;
@@ -80,6 +80,7 @@ pub(crate) async fn fetch(caller: &Caller, mut request: FetchRequest) -> FetchRe
     let mut shards = BTreeMap::new();
     shards.extend(sources.iter().flatten().map(|(context, _)| (context.shard(), context)));
     let owner = shards.values().next().map_or(&*caller.owner, |context| context.owner());
+    let mut reread_after = REREAD_AFTER;
     loop {
         // Before the read, so that no change is missed.
         let changes = Vec::from_iter(
@@ -103,7 +104,8 @@ pub(crate) async fn fetch(caller: &Caller, mut request: FetchRequest) -> FetchRe
             continue;
         }
         if bytes > 0 {
-            sleep_until(deadline.min(Instant::now() + REREAD_AFTER)).await;
+            sleep_until(deadline.min(Instant::now() + reread_after)).await;
+            reread_after *= 2;
         }
         let deposed =
             select_all(Vec::from_iter(shards.values().map(|context| Box::pin(service.deposed(context)))));
@@ -119,6 +121,7 @@ fn read_all(caller: &Caller, request: &FetchRequest, sources: &[Source]) -> (Fet
     let (mut sources, mut bytes, mut has_failed) = (sources.iter(), 0, false);
     let (bytes_max, is_committed) =
         (FETCH_BYTES_MAX.min(request.max_bytes.max(0) as usize), request.isolation_level == 1);
+    let mut gap_reads = 0;
     let mut responses = Vec::new();
     for topic in &request.topics {
         let mut partitions = Vec::new();
@@ -126,7 +129,8 @@ fn read_all(caller: &Caller, request: &FetchRequest, sources: &[Source]) -> (Fet
             let bytes_max = bytes_max.saturating_sub(bytes).min(one.partition_max_bytes.max(0) as usize);
             let wanted = Wanted { bytes_max, needs_one: bytes == 0, is_committed, ..Wanted::default() };
             let source = source.as_ref().map_err(Clone::clone);
-            let read = source.and_then(|(context, _)| read(caller, (context, &topic.topic), one, wanted));
+            let read = source
+                .and_then(|(context, _)| read(caller, (context, &topic.topic), one, wanted, &mut gap_reads));
             let read = read.map_err(Fault::of_read);
             let (partition_index, error_code) = (one.partition, read.code());
             let offset =
@@ -156,6 +160,7 @@ fn read(
     (context, topic): (&Context, &str),
     asked: &FetchPartition,
     wanted: Wanted,
+    gap_reads: &mut usize,
 ) -> Result<(LogBounds, bytes::Bytes), Fault> {
     let service = caller.service();
     service.term(context)?;
@@ -164,11 +169,14 @@ fn read(
     let mut records = service.records(context, topic, Wanted { offset, ..wanted })?;
     // Other clients pass a long gap only with the record after it.
     let mut from = offset;
-    for _ in 0..if skips_markers || !wanted.needs_one { 0 } else { GAP_READS_MAX } {
+    let may_skip = skips_markers || *gap_reads == 0;
+    while !skips_markers && *gap_reads < GAP_READS_MAX {
         if !records.stretches.is_empty() || std::mem::replace(&mut from, records.next) == records.next {
             break;
         }
         records = service.records(context, topic, Wanted { offset: from, ..wanted })?;
+        // A gap at the end is read by every fetch, and must not keep the others from their turn.
+        *gap_reads += usize::from(records.next > from);
     }
     // After the records, so that none of them is beyond these bounds.
     let log = service.log(context, topic)?;
@@ -181,7 +189,7 @@ fn read(
         messages(stretch).for_each(|(offset, message)| writer.push(offset, stretch.published_at_ms, message));
     }
     let is_at_end = records.next >= if wanted.is_committed { log.bounds.stable } else { log.bounds.end };
-    let is_stuck = wanted.needs_one && records.stretches.is_empty() && records.next > from && !is_at_end;
+    let is_stuck = may_skip && records.stretches.is_empty() && records.next > from && !is_at_end;
     if is_stuck || is_at_end && skips_markers {
         writer.skip_to(offset, records.next);
     }

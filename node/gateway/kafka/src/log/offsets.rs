@@ -46,6 +46,9 @@ pub(crate) async fn list(caller: &Caller, request: ListOffsetsRequest) -> ListOf
                     }
                     LATEST_TIME => latest(caller, (&context, &log), is_committed).await,
                     LATEST_TIERED => Ok((-1, -1)),
+                    time @ 0.. if caller.version == 0 => {
+                        search_in_version_0(caller, (&context, &log), time).await
+                    }
                     time @ 0.. => search(caller, (&context, &log), time, is_committed).await,
                     _ => Err(Code::UnsupportedVersion.into()),
                 }
@@ -65,6 +68,26 @@ pub(crate) async fn list(caller: &Caller, request: ListOffsetsRequest) -> ListOf
         topics.push(build!(ListOffsetsTopicResponse { name: topic.name, partitions }));
     }
     build!(ListOffsetsResponse { topics })
+}
+
+/// These clients take -1 for the end, and their records may have no time. Kafka also rounds down.
+async fn search_in_version_0(
+    caller: &Caller,
+    source: (&Context, &LogInfo),
+    time: i64,
+) -> Result<(i64, i64), Fault> {
+    let (context, log) = source;
+    if let found @ (_, 0..) = search(caller, source, time, false).await? {
+        return Ok(found);
+    }
+    let offset = log.bounds.end.saturating_sub(1).max(log.bounds.start);
+    let last = caller.service().records(
+        context,
+        &log.name,
+        Wanted { offset, needs_one: true, ..Wanted::default() },
+    )?;
+    let has_later = last.stretches.iter().any(|it| it.published_at_ms > time.cast_unsigned());
+    Ok((-1, if has_later { log.bounds.start } else { log.bounds.end }.cast_signed()))
 }
 
 /// A log knows its latest time, so it is read only if that record was deleted or aborted.

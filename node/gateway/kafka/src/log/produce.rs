@@ -11,6 +11,7 @@ use kafka_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
 };
 use quorate_machine::command::{Permission, Sequence};
+use quorate_machine::read::LogInfo;
 use quorate_machine::reply::Appended;
 use quorate_node::service::Context;
 use quorate_node::service::error::CommandError;
@@ -20,11 +21,14 @@ use super::unconfirmed::Unconfirmed;
 use crate::caller::{Caller, Partitions, permit};
 use crate::connection::dispatch::{Head, Response};
 use crate::fault::{Fault, Told as _};
-use crate::limits::{DECOMPRESSED_BYTES_MAX, ITEM_BYTES, SMALL_BYTES_MAX, THROTTLE_MAX};
+use crate::limits::{DECOMPRESSED_BYTES_MAX, ITEM_BYTES, RATE_DEBT_MAX, SMALL_BYTES_MAX, THROTTLE_MAX};
 use crate::topics::settings::Configs;
 use crate::transactions;
 use crate::wire::decode::Batch;
 use crate::wire::{self, message_sets, topic_name};
+
+/// Clients that send an older version may give up on that error, like kafka-python 2.0.
+const RETRIES_STORAGE_ERRORS: i16 = 8;
 
 /// The first offset, the time if the topic uses the broker's, and the start of the log.
 type Stored = Result<(i64, i64, i64), Fault>;
@@ -64,6 +68,7 @@ pub(crate) async fn start(
         }
         topics.push((topic_name(topic), pending));
     }
+    let version = caller.version;
     let throttle_time_ms = caller.throttle(Duration::ZERO);
     let memory = std::mem::take(&mut caller.usage.lock().memory);
     Some(Box::pin(async move {
@@ -71,7 +76,7 @@ pub(crate) async fn start(
         for (name, pending) in topics {
             let mut partition_responses = Vec::new();
             for (index, stored) in pending {
-                let stored = stored.await;
+                let stored = stored.await.map_err(|fault| for_version(version, fault));
                 has_failed |= stored.is_err();
                 partition_responses.push(answer(index, stored));
             }
@@ -85,6 +90,15 @@ pub(crate) async fn start(
         response.memory = memory;
         Some(response)
     }))
+}
+
+fn for_version(version: i16, fault: Fault) -> Fault {
+    match fault.code {
+        Code::KafkaStorageError if version < RETRIES_STORAGE_ERRORS => {
+            Fault { code: Code::NotEnoughReplicas, ..fault }
+        }
+        _ => fault,
+    }
 }
 
 fn answer(index: i32, stored: Stored) -> PartitionProduceResponse {
@@ -153,6 +167,18 @@ impl Start<'_> {
         batch
     }
 
+    /// Kafka compresses a batch with its topic's codec before retention counts it.
+    async fn counted_bytes(&self, log: &LogInfo, sent: &[u8], batch: &Batch) -> usize {
+        let has_limit = log.settings.as_ref().is_some_and(|settings| settings.retention_bytes != 0);
+        if !has_limit || ["producer", "uncompressed"].contains(&Configs::of(log).text("compression.type")) {
+            return sent.len();
+        }
+        let _thread = self.caller.gateway.threads.share(&*self.caller.owner).acquire(1).await;
+        let compressed = zstd::bulk::compress(&batch.append.messages, zstd::DEFAULT_COMPRESSION_LEVEL);
+        tokio::task::yield_now().await;
+        compressed.map_or(sent.len(), |bytes| bytes.len().min(sent.len()))
+    }
+
     async fn propose(
         &mut self,
         topic: &str,
@@ -188,11 +214,11 @@ impl Start<'_> {
                 "a timestamp is outside the range that the topic allows",
             ));
         }
-        let pause = service.charge_publish(&context, batch.append.lengths.len() as u64, THROTTLE_MAX);
+        let pause = service.charge_publish(&context, batch.append.lengths.len() as u64, RATE_DEBT_MAX);
         self.caller.throttle(*pause.as_ref().unwrap_or(&THROTTLE_MAX));
         pause.map_err(CommandError::from)?;
         batch.append.queue = topic.into();
-        batch.append.sent_bytes = Some(bytes.len() as u32);
+        batch.append.sent_bytes = Some(self.counted_bytes(&log, bytes, &batch).await as u32);
         if let Some(sequence) = &mut batch.append.sequence {
             let id = sequence.is_transactional.then_some(self.transactional_id);
             (sequence.follows, sequence.owner) = (follows, transactions::owner(&context, id));

@@ -22,7 +22,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::settings::{self, Configs};
-use super::withheld::Why;
+use super::withheld::{self, Why};
 use super::{is_name, names_of};
 use crate::caller::{Caller, permit};
 use crate::cluster::{self, Topic};
@@ -51,7 +51,7 @@ fn deadline(timeout_ms: i32) -> Instant {
 }
 
 pub(crate) async fn create_by_default(caller: &Caller, name: &str) -> Result<(), Fault> {
-    if caller.gateway.withheld.contains(&caller.login.namespace, name) {
+    if withheld::is_withheld(caller, name).await? {
         return Err(Code::UnknownTopicOrPartition.into());
     }
     let topic = build!(CreatableTopic { name: topic_name(name), num_partitions: -1, replication_factor: -1 });
@@ -63,7 +63,7 @@ pub(crate) async fn create_topics(caller: &Caller, request: CreateTopicsRequest)
     let one = |topic: CreatableTopic| async move {
         let created = create(caller, &topic, how, widening).await.map_err(Fault::of_controller);
         if !request.validate_only && created.as_ref().is_err_and(|fault| REFUSALS.contains(&fault.code)) {
-            caller.gateway.withheld.add(&caller.login.namespace, &topic.name, Why::Refused);
+            withheld::refuse(caller, &topic.name).await;
         }
         let (error_code, error_message) = (created.code(), created.message());
         let result = created.unwrap_or_default().with_name(topic.name).with_error_code(error_code);
@@ -125,6 +125,7 @@ async fn create(
         drop(alone);
         let done = service.create_log(&context, (name, partitions), settings).await;
         service.await_partitions(&context, (name, deadline), done).await?;
+        withheld::forget_refusal(caller, &context, name).await;
         result.topic_id = service.log(&context, name).map(|log| Topic::of(&log).id()).unwrap_or_default();
     }
     Ok(result)

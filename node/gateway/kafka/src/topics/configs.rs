@@ -233,6 +233,9 @@ fn apply(table: Table, before: &[LogConfig], changes: &[Change<'_>]) -> Result<V
             |list| distinct(str::split(list, ',').map(str::trim).filter(|it| !it.is_empty()).collect());
         let (before, given) = (items(&old), items(new));
         let value = match operation {
+            0 | 2 | 3 if value.is_none() => {
+                return Err(Fault::new(Code::InvalidRequest, format!("{name:.100} needs a value")));
+            }
             0 => Some(new.to_owned()),
             1 => None,
             2 if is_list => Some(distinct([before, given].concat()).join(",")),

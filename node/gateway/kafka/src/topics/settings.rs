@@ -42,8 +42,8 @@ pub(crate) const TOPIC: Table = &[
     ("segment.bytes", "1073741824", Long(14, i32::MAX as i64)),
     ("segment.ms", "604800000", Long(1, i64::MAX)),
     ("remote.storage.enable", "false", OneOf(&["false"])),
-    // The rest is about Kafka's files and replication, and has no effect here.
     ("compression.type", "producer", OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"])),
+    // The rest is about Kafka's files and replication, and has no effect here.
     ("compression.gzip.level", "-1", Long(-1, 9)),
     ("compression.lz4.level", "9", Long(1, 17)),
     ("compression.zstd.level", "3", Long(-131_072, 22)),

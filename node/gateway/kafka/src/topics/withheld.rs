@@ -1,11 +1,21 @@
-//! The topics that are not created automatically for a while.
+//! The topics that are not created automatically for a while. A refusal is also stored for the next leader,
+//! if the quota allows that.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_machine::command::Put;
+use quorate_node::service::Context;
+use quorate_node::service::logs::LedgerWrite;
 use tokio::time::Instant;
 
+use crate::caller::Caller;
+use crate::fault::Fault;
+use crate::ledger;
+
+const DELETED_MS: u64 = 3000;
+const REFUSED_MS: u64 = 600_000;
 /// For each namespace.
 const TOPICS_MAX: usize = 4096;
 
@@ -19,7 +29,7 @@ pub(super) enum Why {
 
 impl Why {
     fn until(self) -> Instant {
-        Instant::now() + Duration::from_secs(if self == Self::Deleted { 3 } else { 600 })
+        Instant::now() + Duration::from_millis(if self == Self::Deleted { DELETED_MS } else { REFUSED_MS })
     }
 }
 
@@ -43,7 +53,7 @@ impl Withheld {
     }
 
     /// A refused topic stays withheld for as long as clients keep asking for it.
-    pub(super) fn contains(&self, namespace: &str, topic: &str) -> bool {
+    fn contains(&self, namespace: &str, topic: &str) -> bool {
         let mut all = self.0.lock();
         let found = all.get_mut(namespace).and_then(|own| own.get_mut(&super::hash(topic)));
         let Some((until, why)) = found.filter(|it| it.0 > Instant::now()) else { return false };
@@ -52,4 +62,37 @@ impl Withheld {
         }
         true
     }
+}
+
+fn key(topic: &str) -> String {
+    ledger::prefix("refused") + &ledger::hashed(topic)
+}
+
+async fn write(caller: &Caller, context: &Context, put: Put) {
+    let write = LedgerWrite { needs_space: !put.delete, puts: vec![put], ..LedgerWrite::default() };
+    drop(caller.service().write_ledger(context, write).await);
+}
+
+pub(super) async fn refuse(caller: &Caller, topic: &str) {
+    caller.gateway.withheld.add(&caller.login.namespace, topic, Why::Refused);
+    if let Ok(context) = caller.home().await {
+        write(caller, &context, Put { key: key(topic), ttl_ms: REFUSED_MS, ..Put::default() }).await;
+    }
+}
+
+/// The topic has been created after all.
+pub(super) async fn forget_refusal(caller: &Caller, context: &Context, topic: &str) {
+    if let Ok(Some(entry)) = caller.service().ledger_entry(context, &key(topic)) {
+        write(caller, context, Put { key: entry.key, delete: true, ..Put::default() }).await;
+    }
+}
+
+pub(super) async fn is_withheld(caller: &Caller, topic: &str) -> Result<bool, Fault> {
+    let context = caller.home().await?;
+    let stored = caller.service().ledger_entry(&context, &key(topic))?;
+    let renew_before_ms = caller.service().time_ms(&context) + REFUSED_MS * 9 / 10;
+    if stored.as_ref().is_some_and(|entry| entry.expires_ms < renew_before_ms) {
+        refuse(caller, topic).await;
+    }
+    Ok(caller.gateway.withheld.contains(&caller.login.namespace, topic) || stored.is_some())
 }

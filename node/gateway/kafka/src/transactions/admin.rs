@@ -1,4 +1,4 @@
-//! Lists and describes transactions and producers, and aborts a transaction in a partition.
+//! Lists and describes transactions and producers, and aborts a transaction that a partition has open.
 
 use std::collections::BTreeSet;
 
@@ -15,17 +15,17 @@ use kafka_protocol::messages::{
     DescribeTransactionsResponse, ListTransactionsRequest, ListTransactionsResponse, TransactionalId,
     WriteTxnMarkersRequest, WriteTxnMarkersResponse, list_transactions_response,
 };
-use quorate_machine::command::{Mark, Marker, Permission};
+use quorate_machine::command::{Marker, Permission};
 use quorate_machine::read::AppenderInfo;
 use quorate_node::service::Context;
 
 use super::requests::permit;
-use super::{KIND, Partition, Phase, State, Transaction};
+use super::{KIND, Partition, Phase, State, Transaction, orphans};
 use crate::caller::{Caller, permit_any};
 use crate::fault::{Fault, Told as _};
-use crate::ledger;
 use crate::limits::{ITEM_BYTES, REQUEST_PARTITIONS_MAX};
 use crate::wire::topic_name;
+use crate::{cluster, ledger};
 
 pub(super) const LOOK: &[Permission] = &[Permission::Publish, Permission::Peek, Permission::Manage];
 /// The producers of a partition that are listed.
@@ -157,7 +157,7 @@ pub(crate) async fn describe_producers(
     build!(DescribeProducersResponse { topics })
 }
 
-/// For a transaction that its coordinator has lost. Whoever may manage the topic may do this.
+/// Unlike Kafka, it aborts the whole transaction. Whoever may manage one of its topics may do this.
 pub(crate) async fn abort(caller: &Caller, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
     let (mut led, mut markers) = (caller.partitions(true), Vec::new());
     for marker in request.markers {
@@ -174,19 +174,16 @@ pub(crate) async fn abort(caller: &Caller, request: WriteTxnMarkersRequest) -> W
                     caller
                         .spend_on_change(0, &format!("{producer}/{partition_index}/{}", *topic.name))
                         .await?;
-                    let mut open = producers(caller, &context, &topic.name).await?;
-                    open.retain(|it| it.producer == producer && it.open_from.is_some());
-                    let mark = |it: AppenderInfo| Mark {
-                        namespace: context.namespace().into(),
-                        queue: topic.name.to_string(),
-                        producer,
-                        owner: it.owner,
-                        marker: Marker::Abort.into(),
-                        ..Mark::default()
-                    };
-                    Ok::<_, Fault>(
-                        caller.service().mark(&context, open.into_iter().map(mark).collect()).await?,
-                    )
+                    let all = producers(caller, &context, &topic.name).await?;
+                    let own = all.iter().filter(|it| it.producer == producer);
+                    let open = Vec::from_iter(
+                        own.filter_map(|it| orphans::report(&context, &topic.name, it, Marker::Abort)),
+                    );
+                    if !open.is_empty() {
+                        cluster::resolve(&caller.gateway, context.owner(), open).await?;
+                        caller.service().record_abort(&context, &format!("producer {producer}")).await;
+                    }
+                    Ok::<_, Fault>(())
                 };
                 partitions.push(build!(WritableTxnMarkerPartitionResult {
                     partition_index,

@@ -7,6 +7,7 @@
 pub(crate) mod admin;
 mod deadlines;
 pub(crate) mod operator;
+pub(crate) mod orphans;
 pub(crate) mod requests;
 pub(crate) mod stalls;
 

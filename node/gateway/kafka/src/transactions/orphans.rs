@@ -1,0 +1,138 @@
+//! Ends transactions that are open in a partition, but not at their coordinator. That happens when either
+//! shard is restored or recovered alone.
+//!
+//! A partition's leader reports its open transactions, and the coordinator decides. A stale report is
+//! harmless, because a marker ends only the transaction with its serial number.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::ResponseError as Code;
+use quorate_machine::command::{Mark, Marker};
+use quorate_machine::read::AppenderInfo;
+use quorate_node::service::Context;
+use quorate_terms::partitions::{bind, split};
+use tokio::time::{Instant, sleep};
+
+use super::{KIND, Phase, Transaction, owner};
+use crate::fault::Fault;
+use crate::gateway::Shared;
+use crate::{cluster, ledger};
+
+const INTERVAL: Duration = Duration::from_secs(5);
+/// A shard is searched this often even if its leader and the catalogue stay the same.
+const SEARCH_AGAIN: Duration = Duration::from_secs(300);
+const REPORTS_PER_CALL: usize = 256;
+const PRODUCERS_MAX: usize = 1 << 20;
+
+/// The report of a producer's open transaction. `wish` is `Abort` to end it even if it is still in use.
+pub(super) fn report(context: &Context, topic: &str, appender: &AppenderInfo, wish: Marker) -> Option<Mark> {
+    appender.open_from.map(|_| Mark {
+        namespace: context.namespace().into(),
+        queue: topic.into(),
+        producer: appender.producer,
+        owner: appender.owner,
+        epoch: appender.epoch,
+        serial: appender.serial,
+        marker: wish.into(),
+    })
+}
+
+pub(crate) async fn keep_resolving(gateway: Arc<Shared>) {
+    let mut searched = BTreeMap::new();
+    loop {
+        sleep(INTERVAL).await;
+        searched.retain(|_, at: &mut Instant| at.elapsed() < SEARCH_AGAIN);
+        // The recovery or restore of another shard changes the catalogue.
+        let revision = gateway.service.directory().catalogue().revision;
+        for (shard, term) in gateway.service.led_shards() {
+            let key = (shard, term, revision);
+            if !searched.contains_key(&key) && search(&gateway, shard).await.is_ok() {
+                searched.insert(key, Instant::now());
+            }
+        }
+    }
+}
+
+async fn search(gateway: &Arc<Shared>, shard: u32) -> Result<(), Fault> {
+    let mut result = Ok(());
+    for name in gateway.service.ledger_namespaces(shard, "").await? {
+        tokio::task::yield_now().await;
+        let partition = bind(&name, split(&name).1.unwrap_or(0));
+        result = result.and(search_partition(gateway, partition).await);
+    }
+    result
+}
+
+async fn search_partition(gateway: &Arc<Shared>, partition: String) -> Result<(), Fault> {
+    let service = &gateway.service;
+    let context = service.admit_node(partition)?;
+    for log in service.logs(&context).await? {
+        if log.bounds.stable == log.bounds.end {
+            continue;
+        }
+        let appenders = service.appenders(&context, &log.name, PRODUCERS_MAX).await?.unwrap_or_default();
+        let open =
+            Vec::from_iter(appenders.iter().filter_map(|it| report(&context, &log.name, it, Marker::Begin)));
+        for some in open.chunks(REPORTS_PER_CALL) {
+            cluster::resolve(gateway, context.owner(), some.to_vec()).await?;
+        }
+    }
+    Ok(())
+}
+
+/// On the coordinator: ends the reported transactions, except those that may go on.
+pub(crate) async fn resolve(
+    gateway: &Arc<Shared>,
+    context: Context,
+    reports: Vec<Mark>,
+) -> Result<(), Fault> {
+    gateway.service.catch_up(&context).await?;
+    let ids = ids_of(gateway, &context, reports.iter().map(|report| report.owner).collect()).await?;
+    let mut marks = Vec::new();
+    for report in reports {
+        let marker = match ids.get(&report.owner) {
+            Some(id) => decide(Transaction::load(gateway, context.clone(), id).await?, &report).await?,
+            None => Some(Marker::Abort),
+        };
+        marks.extend(marker.map(|marker| Mark { marker: marker.into(), ..report }));
+    }
+    cluster::mark(gateway, marks.into_iter()).await
+}
+
+async fn decide(mut own: Transaction, report: &Mark) -> Result<Option<Marker>, Fault> {
+    if !own.exists() {
+        // It has changed while it was read.
+        return Err(Code::ConcurrentTransactions.into());
+    }
+    if own.state.serial != report.serial || own.state.producer.cast_unsigned() != report.producer {
+        return Ok(Some(Marker::Abort));
+    }
+    Ok(match own.state.phase() {
+        Phase::Ongoing if report.marker() == Marker::Abort => {
+            own.fence(true).await?;
+            // If another partition is down, the deadline completes it.
+            drop(own.complete().await);
+            Some(Marker::Abort)
+        }
+        Phase::Ongoing => None,
+        Phase::PrepareCommit | Phase::CompleteCommit => Some(Marker::Commit),
+        Phase::Empty | Phase::PrepareAbort | Phase::CompleteAbort => Some(Marker::Abort),
+    })
+}
+
+/// The transactional ids with these hashes. It reads only the first part of each state, so it misses none.
+async fn ids_of(
+    gateway: &Shared,
+    context: &Context,
+    owners: BTreeSet<u64>,
+) -> Result<BTreeMap<u64, String>, Fault> {
+    let mut ids = BTreeMap::new();
+    ledger::scan(&gateway.service, context, &ledger::prefix(KIND), |entry| {
+        let found = ledger::first_text(&entry).map(|id| (owner(context, Some(id)), id.to_owned()));
+        ids.extend(found.filter(|(hash, _)| owners.contains(hash)));
+    })
+    .await?;
+    Ok(ids)
+}
