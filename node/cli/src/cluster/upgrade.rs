@@ -37,7 +37,10 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     let mut upgrade = Upgrade::of(&cluster.version().await?);
     if matches!(subcommand, Cmd::Finalize { .. }) {
         // By its number, so that a member with the former program is an error.
-        upgrade.active = cluster.raise_version(Some(upgrade.target)).await?;
+        // A member that has just restarted may not have recorded its versions yet.
+        let target = (upgrade.target > upgrade.active).then_some(upgrade.target);
+        upgrade.active = cluster.raise_version(target).await?;
+        upgrade.target = upgrade.target.max(upgrade.active);
     }
     let (state, line) = upgrade.state();
     let Upgrade { active, target, behind } = upgrade;

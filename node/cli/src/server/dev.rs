@@ -218,6 +218,9 @@ pub async fn run(args: Args) -> Result<(), Failure> {
             args.amqp.inspect(|port| note(&format!("AMQP at {login}@{}/", local(*port))));
             kafka.first().inspect(|first| note(&format!("Kafka at {}", first.addr())));
             build_info::warn_if_unoptimised();
+            if !is_new {
+                warn_if_old_format(&nodes);
+            }
             stop.asked().await;
         }
     }
@@ -233,6 +236,16 @@ fn data_dir(args: &Args, parts: &Components) -> (PathBuf, Option<Ephemeral>) {
         (dir.clone(), Some(Ephemeral(dir)))
     } else {
         (args.data_dir.clone(), None)
+    }
+}
+
+fn warn_if_old_format(nodes: &[Node]) {
+    let replicas = nodes.iter().flat_map(|node| node.service().directory().replicas());
+    let active = replicas.map(|shard| shard.replica.written_version()).max();
+    if let Some(version) = active.filter(|version| *version < quorate_machine::FORMAT_VERSION) {
+        warn(&format!(
+            "the data has the older format version {version}; run `quorate cluster upgrade finalize`"
+        ));
     }
 }
 
