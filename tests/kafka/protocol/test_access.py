@@ -66,6 +66,25 @@ def test_explain_shows_keys_only_to_those_who_may_read_messages(tenant):
         assert ("secret-key" in output(tenant.run("explain", "q", user=user))) == sees
 
 
+def test_explain_hides_the_header_value_of_a_limit(tenant):
+    def explain(user):
+        return json.dumps(tenant.http("GET", "queues/t/subscriptions/default/explain", user=user))
+
+    reader, writer = (tenant.user((it, "queue", "t")) for it in ("peek", "publish"))
+    tenant.create("t")
+    output(
+        tenant.run(
+            "sub", "create", "t", "default", "--max-concurrency=1", "--limit-per=customer", "--lease=10m"
+        )
+    )
+    tenant.write("t", keyed([(b"a", b"1"), (b"b", b"2")], [("customer", b"secret-name")]))
+    assert len(tenant.http("POST", "queues/t/receive", {"count": 2, "wait_ms": 30_000})["messages"]) == 1
+    until("the limit", lambda: "secret-name" in explain(reader))
+    answer = explain(writer)
+    assert "concurrency" in answer
+    assert "secret-name" not in answer
+
+
 def challenge(link, first):
     assert link.call("SaslHandshake", 1, mechanism="SCRAM-SHA-256").error_code == Code.NONE
     return link.call("SaslAuthenticate", 1, auth_bytes=first.encode())
@@ -100,6 +119,18 @@ def test_scram_checks_every_attribute(tenant, fault):
     address, name = tenant.node.address, f"{tenant.name}:{user.name}"
     assert [scram(address, name, it) for it in ("n,,", "y,,", f"n,a={name},")] == [Code.NONE] * 3
     assert scram(address, name, **fault) == Code.SASL_AUTHENTICATION_FAILED
+
+
+def test_an_invalid_scram_upsertion_cancels_the_deletion(tenant):
+    def alter(**changes):
+        return tenant.link.call("AlterUserScramCredentials", 0, **changes).results[0].error_code
+
+    user = tenant.user(("peek", "queue", "*"))
+    which = {"name": user.name, "mechanism": 1}
+    new = which | {"iterations": 4096, "salt": SALT, "salted_password": SALTED}
+    assert alter(upsertions=[new]) == Code.NONE
+    assert alter(deletions=[which], upsertions=[new | {"iterations": 1}]) == Code.UNACCEPTABLE_CREDENTIAL
+    assert scram(tenant.node.address, f"{tenant.name}:{user.name}") == Code.NONE
 
 
 def test_the_salt_of_an_unknown_user_is_the_same_in_every_namespace(tenant):

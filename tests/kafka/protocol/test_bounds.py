@@ -2,15 +2,17 @@
 
 import os
 import select
+import socket
 import time
 
 import pika
 import pytest
+from conformance.harness.common import until
 
 from .clients import numbers
 from .secured import PASSWORD
-from .tenants import Tenant, keyed, send_share_fetch, with_users
-from .wire import Code, batch, frame, records, settled
+from .tenants import Tenant, join_classic, keyed, send_share_fetch, with_users
+from .wire import Code, Transaction, batch, batches, frame, records, settled
 
 
 @pytest.fixture
@@ -49,10 +51,84 @@ def test_idle_fetches_leave_watches_to_other_namespaces(alone):
         neighbour.create("t")
         neighbour.write("t", batch(b"value"))
         idle = [alone.connect().socket for _ in range(256)]
-        for socket in idle:
-            socket.sendall(request)
+        for one in idle:
+            one.sendall(request)
         while not select.select(idle, [], [], 0.5)[0]:
             assert records(neighbour.link.fetch("t", wait_ms=100)) == [(0, b"value")]
+
+
+def test_stalled_uploads_do_not_block_produce(alone):
+    alone.create("t")
+    request = frame("SyncGroup", 1, group_id="g", assignments=[{"assignment": bytes(1_000_000)}])
+    stalled = [alone.connect() for _ in range(4)]
+    for link in stalled:
+        # The first response shows that the node has reached the second request.
+        link.socket.sendall(frame("ApiVersions", 0) + request[:100])
+        link.read_frame()
+    alone.write("t", batch(bytes(100_000)))
+    # The batch did not have to wait until the node closed one of them.
+    for link in stalled:
+        link.socket.sendall(request[100:])
+        assert link.read_frame()
+
+
+def narrow_connection(address, timeout):
+    """With the defaults of loopback, the kernel would buffer a whole response."""
+    narrow = socket.socket()
+    narrow.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+    narrow.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, 1400)
+    narrow.settimeout(timeout)
+    narrow.connect(address)
+    return narrow
+
+
+def test_unread_responses_do_not_block_produce(alone, monkeypatch):
+    joined = join_classic(alone.link, "g")
+    who = {"group_id": "g", "generation_id": joined.generation_id, "member_id": joined.member_id}
+    assignments = [{"member_id": joined.member_id, "assignment": bytes(1_000_000)}]
+    assert alone.link.call("SyncGroup", 1, assignments=assignments, **who).error_code == Code.NONE
+    with monkeypatch.context() as patch:
+        patch.setattr(socket, "create_connection", narrow_connection)
+        unread = [alone.connect() for _ in range(300)]
+    with Tenant(alone.cluster) as neighbour:
+        neighbour.create("t")
+        for link in unread:
+            link.send("SyncGroup", 1, **who)
+            # Waits until the response begins or the connection closes.
+            link.socket.recv(1, socket.MSG_PEEK)
+        neighbour.write("t", batch(bytes(100_000)))
+    # The batch did not have to wait until the node gave up on the oldest response.
+    assert len(unread[0].receive().assignment) == 1_000_000
+
+
+@pytest.mark.full
+def test_a_long_aborted_gap_is_passed_behind_a_busy_partition(tenant):
+    # One read looks at 5,000 batches.
+    link, gap, offsets = tenant.link, 5100, {"busy": 0, "t": 0}
+    for topic in offsets:
+        tenant.create(topic)
+    own = Transaction(link, "id", "t")
+    own.begin()
+    for first in range(0, gap, 100):
+        for nth in range(first, first + 100):
+            link.send_batch(
+                "t", batch(b"x", by=own.by, sequence=nth, transactional=True), transactional_id="id"
+            )
+        assert {link.receipt()[0] for _ in range(100)} == {Code.NONE}
+    assert own.end(False) == Code.NONE
+    until("the abort", lambda: link.offset_at("t", -1, committed=True).offset == gap)
+    tenant.write("t", batch(b"wanted"))
+    got = []
+    for _ in range(5):
+        tenant.write("busy", batch(b"x"))
+        topics = [
+            {"topic": topic, "partitions": [{"fetch_offset": offset, "partition_max_bytes": 1 << 20}]}
+            for topic, offset in offsets.items()
+        ]
+        answers = link.call("Fetch", 11, isolation_level=1, topics=topics).responses
+        offsets |= {one.topic: it.last_offset + 1 for one in answers for it in batches(one.partitions[0])}
+        got += records(answers[1].partitions[0])
+    assert got == [(gap, b"wanted")]
 
 
 def test_a_costly_pattern_is_matched_once(alone):
@@ -98,15 +174,28 @@ def test_a_latest_per_key_queue_takes_the_default_batch_of_librdkafka(tenant):
     assert tenant.offsets("q") == list(range(10_000))
 
 
+def consume_by_amqp(tenant, amqp_address):
+    parameters = pika.URLParameters(f"amqp://{amqp_address}/{tenant.name}")
+    parameters.credentials = pika.PlainCredentials("root", PASSWORD)
+    with pika.BlockingConnection(parameters) as connection:
+        _, properties, body = next(connection.channel().consume("q"))
+    return properties.headers, body
+
+
 def test_headers_beyond_an_amqp_frame_are_left_out_and_counted(tenant, amqp_address):
     tenant.http("PUT", "queues/q", {})
     sizes = {"huge": 500_000, "fits": 70_000, "beyond": 70_000, "small": 2}
     headers = {name: os.urandom(size // 2).hex() for name, size in sizes.items()}
     tenant.write("q", keyed([(b"key", b"body")], [(name, it.encode()) for name, it in headers.items()]))
-    parameters = pika.URLParameters(f"amqp://{amqp_address}/{tenant.name}")
-    parameters.credentials = pika.PlainCredentials("root", PASSWORD)
-    with pika.BlockingConnection(parameters) as connection:
-        _, properties, body = next(connection.channel().consume("q"))
-    got = properties.headers
+    got, body = consume_by_amqp(tenant, amqp_address)
     assert [name for name in headers if got.get(name) == headers[name]] == ["fits", "small"]
     assert (got["x-quorate-omitted-headers"], got["x-quorate-key"], body) == (2, "key", b"body")
+
+
+def test_the_key_reaches_amqp_when_headers_fill_the_frame(tenant, amqp_address):
+    tenant.http("PUT", "queues/q", {})
+    # The key is longer than any space that these headers leave.
+    tenant.write("q", keyed([(b"k" * 200, b"body")], [(f"h{it}", b"x" * 150) for it in range(1000)]))
+    got, _ = consume_by_amqp(tenant, amqp_address)
+    assert got["x-quorate-omitted-headers"] > 0
+    assert got["x-quorate-key"] == "k" * 200

@@ -1,6 +1,15 @@
-"""Topics in a namespace whose home is not shard 0."""
+"""Topics with partitions outside shard 0, and the outage or loss of their shard."""
 
-from .clients import create, read_all, values, write
+from contextlib import ExitStack
+
+import pytest
+from conformance.harness.common import until
+
+from harness.broker import Broker, listens, output, quorate
+
+from .clients import create, numbers, read_all, values, write
+from .tenants import join_share
+from .wire import Code, Link, Transaction, batch, records, settled
 
 
 def test_a_topic_may_have_more_partitions_than_its_namespace(start):
@@ -10,3 +19,102 @@ def test_a_topic_may_have_more_partitions_than_its_namespace(start):
         topic = create(cluster.bootstrap, partitions)
     write(cluster.bootstrap, topic, [b"last"], partition=8)
     assert values(read_all(cluster.bootstrap, topic, 9)) == [b"last"]
+
+
+def data_shard(cluster):
+    return cluster.http("GET", "shards")["shards"][1]
+
+
+@pytest.fixture
+def split(start):
+    """A cluster whose only member has partition 0 of `t`, and the three data nodes with partition 1."""
+    cluster = start("--voters-max", "1", size=1)
+    [member] = cluster.nodes
+    nodes = [Broker(member.data.parent, f"d{it}", ["--join", member.peer]) for it in range(3)]
+    with ExitStack() as stack:
+        for node in nodes:
+            node.start([member])
+            stack.callback(node.kill)
+        until(
+            "the data nodes", lambda: all(it.request("GET", "/readyz") and listens(it.port) for it in nodes)
+        )
+        cluster.cli("cluster", "rebalance", "--pause")
+        cluster.cli("namespace", "update", "default", "--partitions=2", "--shards=2", "--timeout=60s")
+        for spare in {it.name for it in nodes} - set(data_shard(cluster)["nodes"]):
+            cluster.cli("shard", "move", "1", "--from", member.name, "--to", spare, "--timeout=60s")
+        create(cluster.bootstrap, 2, name="t")
+        yield cluster, nodes
+        for node in nodes:
+            node.check_log()
+
+
+def test_a_share_group_deletes_a_subscription_that_it_created_during_an_outage(split):
+    def subscriptions(partition):
+        found = cluster.http("GET", f"queues/t/subscriptions?partition={partition}")
+        return [it["name"] for it in found["subscriptions"]]
+
+    cluster, data_nodes = split
+    with Link(cluster.bootstrap) as link:
+        for node in data_nodes:
+            node.kill()
+        assert settled(lambda: join_share(link, "g", "t")) == Code.NONE
+        assert join_share(link, "g", "t", epoch=-1) == Code.NONE
+        for node in data_nodes:
+            node.start(cluster.nodes)
+        until("the subscription", lambda: subscriptions(1) == ["g"])
+        assert (
+            settled(lambda: link.call("DeleteGroups", 1, groups_names=["g"]).results[0].error_code)
+            == Code.NONE
+        )
+    assert subscriptions(0) == []
+    until("the deletion", lambda: subscriptions(1) == [])
+
+
+def open_in_data_shard(link, data_nodes, name):
+    def is_stored(node):
+        with Link(node.address) as other:
+            return own.produce(name.encode(), partition=1, link=other)[0] == Code.NONE
+
+    own = Transaction(link, name, "t")
+    own.begin(partition=1)
+    until("the partition's leader", lambda: any(map(is_stored, data_nodes)))
+    return own
+
+
+def test_a_restored_shard_ends_only_orphaned_transactions_and_reuses_no_offsets(split, tmp_path):
+    cluster, data_nodes = split
+    [member], backup = cluster.nodes, tmp_path / "backup"
+    with Link(member.address) as link:
+        aborted, committed, live = (
+            open_in_data_shard(link, data_nodes, it) for it in ("aborted", "committed", "live")
+        )
+        cluster.cli("cluster", "backup", backup, "--timeout=60s")
+        assert aborted.end(False) == committed.end(True) == Code.NONE
+    until("the markers", lambda: len(cluster.cli("transactions", "-o", "json").splitlines()) == 1)
+    later = create(cluster.bootstrap, 2)
+    lost = write(cluster.bootstrap, later, numbers(50), partition=1)
+
+    for node in (member, *data_nodes):
+        node.kill()
+    output(quorate("cluster", "restore", backup, "--shard", "1", "--data-dir", member.data))
+    member.start([member])
+    until("the refound", lambda: cluster.run("shard", "refound", "1", "--on", member.name).returncode == 0)
+    cluster.heal()
+    for topic in ("t", later):
+        cluster.cli("queue", "update", topic, "--partitions=2", "--timeout=60s")
+
+    with Link(member.address) as live.link:
+        code, offset = live.link.produce(later, batch(b"new"), partition=1)
+        assert code == Code.NONE
+        assert offset > lost[-1].offset()
+        # A group continues from the offset that it has committed.
+        assert records(live.link.fetch(later, len(lost), partition=1)) == [(offset, b"new")]
+
+        def fetch():
+            return live.link.fetch("t", committed=True, partition=1)
+
+        # The search that ends the first two transactions also finds the third.
+        until("the end of the orphans", lambda: fetch().last_stable_offset >= 2)
+        assert (records(fetch()), fetch().last_stable_offset) == ([(1, b"committed")], 2)
+        assert live.end(True) == Code.NONE
+        until("the commit", lambda: records(fetch()) == [(1, b"committed"), (2, b"live")])

@@ -13,23 +13,47 @@ from .clients import create
 from .wire import Code, Link
 
 
+def use_local_key(tenant):
+    output(tenant.run("publish", "orders", "one book", "--key", "anna"))
+    [job] = tenant.http("POST", "queues/orders/receive", {"wait_ms": 30_000})["messages"]
+    parts = {"settle": [{"lease": job["lease"]}], "put": [{"key": "anna/total", "value": "1"}]}
+    tenant.http("POST", f"transact?partition={job['partition']}", parts)
+
+
+def widen(tenant, topic, count):
+    topics = [{"name": topic, "count": count, "assignments": None}]
+    [raised] = tenant.link.call("CreatePartitions", 1, topics=topics, timeout_ms=30_000).results
+    assert raised.error_code == Code.NONE
+
+
 @pytest.mark.parametrize("is_topic_first", [False, True])
 def test_a_topic_leaves_local_keys_to_a_native_queue(tenant, is_topic_first):
-    def work():
-        output(tenant.run("publish", "orders", "one book", "--key", "anna"))
-        [job] = tenant.http("POST", "queues/orders/receive", {"wait_ms": 30_000})["messages"]
-        parts = {"settle": [{"lease": job["lease"]}], "put": [{"key": "anna/total", "value": "1"}]}
-        tenant.http("POST", f"transact?partition={job['partition']}", parts)
-
     if is_topic_first:
         tenant.create("early", 7)
     tenant.http("PUT", "queues/orders", {"order": "key", "partitions": 4, "shards": 1})
     tenant.create("clicks", 4)
-    work()
-    topics = [{"name": "clicks", "count": 8, "assignments": None}]
-    [raised] = tenant.link.call("CreatePartitions", 1, topics=topics, timeout_ms=30_000).results
-    assert raised.error_code == Code.NONE
-    work()
+    use_local_key(tenant)
+    widen(tenant, "clicks", 8)
+    use_local_key(tenant)
+
+
+def test_the_workers_of_a_topic_keep_local_keys_beside_other_topics(tenant):
+    tenant.create("orders", 4)
+    tenant.http("PUT", "queues/orders/subscriptions/default", {"order": "key"})
+    tenant.create("clicks", 4)
+    use_local_key(tenant)
+    widen(tenant, "orders", 8)
+    use_local_key(tenant)
+
+
+def test_new_partitions_use_all_shards_of_a_namespace_that_was_spread_late(start):
+    cluster = start(size=1)
+    create(cluster.bootstrap, 2)
+    cluster.cli("namespace", "update", "default", "--partitions=3", "--shards=3", "--timeout=60s")
+    create(cluster.bootstrap, 9)
+    [namespace] = cluster.http("GET", "namespaces")["namespaces"]
+    assert namespace["partition_shards"][:3] == [0, 0, 1]
+    assert sorted(namespace["partition_shards"][3:]) == [0, 0, 0, 1, 1, 1]
 
 
 def test_a_namespace_that_cannot_be_spread_says_so(tenant):

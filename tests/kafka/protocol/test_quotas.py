@@ -99,3 +99,36 @@ def test_a_rate_quota_throttles_a_producer(tenant):
         assert (stored.error_code, stored.base_offset) == (Code.NONE, offset)
         # The second pause would be longer if the node had not enforced the first.
         assert 1000 <= answer.throttle_time_ms <= 3100
+
+
+def run_into_debt(tenant):
+    """Gets 200 s ahead of a rate quota, which is longer than a test may take."""
+    tenant.set_quotas(messages_per_second=10)
+    tenant.create("t")
+    assert tenant.connect().produce("t", batch(*numbers(2000))) == (Code.NONE, 0)
+
+
+def test_a_rate_quota_stores_batches_beyond_the_longest_pause(tenant):
+    run_into_debt(tenant)
+    assert tenant.connect().produce("t", batch(b"confirmed")) == (Code.NONE, 2000)
+    tenant.connect().send_batch("t", batch(b"unconfirmed"), acks=0)
+    assert until("the record", lambda: records(tenant.link.fetch("t", 2001))) == [(2001, b"unconfirmed")]
+
+
+def test_a_rate_quota_leaves_a_share_to_native_publishes(tenant):
+    run_into_debt(tenant)
+    for _ in range(10):
+        tenant.http("POST", "queues/t/messages", "native")
+    assert tenant.link.offset_at("t", -1).offset == 2010
+
+
+def test_older_producers_get_an_error_that_they_retry_at_the_byte_quota(tenant):
+    tenant.create("t")
+    tenant.write("t", batch(os.urandom(2000)))
+    tenant.set_quotas(bytes=1000)
+    topics = [{"name": "t", "partition_data": [{"records": batch(b"more")}]}]
+    answers = [
+        tenant.link.call("Produce", it, acks=-1, timeout_ms=30_000, topic_data=topics) for it in (3, 7, 8)
+    ]
+    codes = [it.responses[0].partition_responses[0].error_code for it in answers]
+    assert codes == [Code.NOT_ENOUGH_REPLICAS, Code.NOT_ENOUGH_REPLICAS, Code.KAFKA_STORAGE_ERROR]

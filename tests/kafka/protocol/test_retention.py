@@ -9,7 +9,7 @@ from harness.broker import unique
 
 from .clients import numbers
 from .tenants import creation, keyed
-from .wire import Code, batch, batches
+from .wire import Code, Link, batch, batches
 
 AT_ONCE = {"cleanup.policy": "compact", "max.compaction.lag.ms": 1}
 NO_LAG = {"cleanup.policy": "compact", "min.compaction.lag.ms": 0}
@@ -46,6 +46,19 @@ def test_retention_bytes_counts_compressed_bytes(tenant):
     assert tenant.offsets("compressed") == list(range(100))
     # Kafka never goes below the limit.
     assert tenant.offsets("plain") == list(range(80, 100))
+
+
+def test_retention_bytes_follows_the_compression_type_of_the_topic(tenant):
+    data = batch(
+        *[b'{"order":%d,"status":"shipped","customer":"anna","currency":"EUR"}' % it for it in range(100)]
+    )
+    for kind in ("gzip", "producer"):
+        tenant.create(kind, config={"retention.bytes": 20_000, "compression.type": kind})
+        for _ in range(25):
+            tenant.write(kind, data)
+    until("retention", lambda: tenant.link.offset_at("producer", -2).offset > 0)
+    await_cleaning(tenant)
+    assert tenant.link.offset_at("gzip", -2).offset == 0
 
 
 def test_compaction_spares_the_active_segment(tenant):
@@ -103,14 +116,41 @@ def test_the_settings_that_mirror_maker_copies_are_accepted(tenant, name, value)
     assert config.items() <= {it.name: it.value for it in answer.configs}.items()
 
 
-def test_a_refused_topic_is_not_created_automatically(tenant):
-    def ask(name):
-        answer = tenant.link.call("Metadata", 9, topics=[{"name": name}], allow_auto_topic_creation=True)
-        return answer.topics[0].error_code
+def test_a_setting_cannot_be_set_to_null(tenant):
+    tenant.create("t", config={"cleanup.policy": "compact"})
+    topic = {"resource_type": 2, "resource_name": "t"}
+    # Set, append and subtract.
+    for operation in (0, 2, 3):
+        configs = [{"name": "cleanup.policy", "config_operation": operation, "value": None}]
+        answer = tenant.link.call("IncrementalAlterConfigs", 1, resources=[topic | {"configs": configs}])
+        assert answer.responses[0].error_code == Code.INVALID_REQUEST
+    resources = [topic | {"configuration_keys": ["cleanup.policy"]}]
+    [result] = tenant.link.call("DescribeConfigs", 1, resources=resources).results
+    assert [it.value for it in result.configs] == ["compact"]
 
+
+def ask(link, name):
+    answer = link.call("Metadata", 9, topics=[{"name": name}], allow_auto_topic_creation=True)
+    return answer.topics[0].error_code
+
+
+def test_a_refused_topic_is_not_created_automatically(tenant):
     assert creation(tenant.link, "t", config={"no.such.setting": 1}).error_code == Code.INVALID_CONFIG
-    assert ask("t") == Code.UNKNOWN_TOPIC_OR_PARTITION
-    until("automatic creation", lambda: ask("other") == Code.NONE)
+    assert ask(tenant.link, "t") == Code.UNKNOWN_TOPIC_OR_PARTITION
+    until("automatic creation", lambda: ask(tenant.link, "other") == Code.NONE)
     assert [it.name for it in tenant.link.metadata().topics] == ["other"]
     tenant.create("t")
-    assert ask("t") == Code.NONE
+    assert ask(tenant.link, "t") == Code.NONE
+
+
+def test_a_refused_topic_stays_withheld_after_a_restart(start):
+    cluster = start(size=1)
+    with Link(cluster.bootstrap) as link:
+        assert creation(link, "t", config={"no.such.setting": 1}).error_code == Code.INVALID_CONFIG
+    cluster.restart_all()
+    with Link(cluster.bootstrap) as link:
+        until("automatic creation", lambda: ask(link, "other") == Code.NONE)
+        assert ask(link, "t") == Code.UNKNOWN_TOPIC_OR_PARTITION
+        assert creation(link, "t").error_code == Code.NONE
+        assert ask(link, "t") == Code.NONE
+        assert link.produce("t", batch(b"value")) == (Code.NONE, 0)

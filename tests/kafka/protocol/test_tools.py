@@ -7,8 +7,9 @@ from conformance.harness.common import until
 
 from harness.broker import output, unique
 
+from .clients import create
 from .tenants import join_classic
-from .wire import Code, Link, Transaction, batch, records, settled
+from .wire import Code, Link, Transaction, batch, leader_link, records, settled
 
 READ, WRITE, CREATE, DELETE, ALTER, DESCRIBE, _, DESCRIBE_CONFIGS, ALTER_CONFIGS = (
     1 << it for it in range(3, 12)
@@ -136,3 +137,49 @@ def test_transactions_need_grants_on_their_keys(tenant):
         assert tenant.run("transactions", "--abort", "foreign", user=user).returncode != 0
         assert (tenant.run("transactions", "--abort", "own", user=user).returncode == 0) == may_abort
         assert set(listed(tenant)) == ({"foreign"} if may_abort else {"foreign", "own"})
+
+
+def write_abort_marker(own):
+    """What `kafka-transactions abort` sends for partition 0."""
+    marker = {"producer_id": own.by[0], "producer_epoch": own.by[1], "transaction_result": False}
+    topics = [{"name": own.topic, "partition_indexes": [0]}]
+    [answer] = own.link.call("WriteTxnMarkers", 1, markers=[marker | {"topics": topics}]).markers
+    assert answer.topics[0].partitions[0].error_code == Code.NONE
+
+
+def test_a_marker_aborts_a_live_transaction_in_all_partitions(tenant):
+    tenant.create("t", 2)
+    own = opened(tenant, "live")
+    own.begin(partition=1)
+    assert own.produce(b"other half", partition=1) == (Code.NONE, 0)
+    write_abort_marker(own)
+    assert own.end(True) == Code.INVALID_PRODUCER_EPOCH
+    for partition in range(2):
+        fetched = tenant.link.fetch("t", committed=True, wait_ms=30_000, partition=partition)
+        assert (records(fetched), fetched.last_stable_offset) == ([], 1)
+
+
+def test_both_kinds_of_abort_are_audited(tenant):
+    tenant.create("t")
+    opened(tenant, "by-cli")
+    output(tenant.run("transactions", "--abort", "by-cli"))
+    own = opened(tenant, "by-marker")
+    write_abort_marker(own)
+    events = map(json.loads, output(tenant.run("audit", "-o", "json")).splitlines())
+    aborts = {(it["user"], it["subject"]) for it in events if it["act"] == "abort-transaction"}
+    assert {("root", f"{tenant.name}/{it}") for it in ("by-cli", f"producer {own.by[0]}")} <= aborts
+
+
+def test_the_cli_names_the_flag_if_the_leader_does_not_serve_kafka(start):
+    cluster = start(size=1)
+    topic = create(cluster.bootstrap)
+    with leader_link(cluster, topic) as link:
+        Transaction(link, "open", topic).begin()
+    node = cluster.kill_leader()
+    node.flags = []
+    node.start([node])
+    cluster.leader()
+    for arguments in ((), ("--abort", "open")):
+        refused = cluster.run("transactions", *arguments)
+        assert refused.returncode != 0
+        assert "--kafka-addr" in refused.stderr

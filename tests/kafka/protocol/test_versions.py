@@ -39,8 +39,8 @@ def message_set(magic):
     return bytes(builder.build())
 
 
-def produce(call, version, data):
-    topics = [{"name": "t", "partition_data": [{"records": data}]}]
+def produce(call, version, data, topic="t"):
+    topics = [{"name": topic, "partition_data": [{"records": data}]}]
     [one] = (
         call("Produce", version, acks=1, timeout_ms=30_000, topic_data=topics)
         .responses[0]
@@ -93,6 +93,17 @@ def test_list_offsets(call):
         topics = [{"name": "t", "partitions": [{"timestamp": time, "max_num_offsets": 1}]}]
         [one] = call("ListOffsets", 0, replica_id=-1, topics=topics).topics[0].partitions
         assert (one.error_code, one.old_style_offsets) == (Code.NONE, [offset])
+
+
+def test_list_offsets_by_time(tenant, call):
+    """These clients take -1 for the end. Records of format 0 have no time."""
+    tenant.create("timeless")
+    assert produce(call, 0, message_set(0), "timeless") == (Code.NONE, 0)
+    for name in ("t", "timeless"):
+        for time, offset in ((1000, 0), (TIME, 3)):
+            topics = [{"name": name, "partitions": [{"timestamp": time, "max_num_offsets": 1}]}]
+            [one] = call("ListOffsets", 0, replica_id=-1, topics=topics).topics[0].partitions
+            assert (one.error_code, one.old_style_offsets) == (Code.NONE, [offset])
 
 
 @pytest.mark.parametrize("version", [0, 1])

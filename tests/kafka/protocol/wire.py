@@ -2,7 +2,7 @@
 
 import socket
 import struct
-from collections import deque
+from collections import Counter, deque
 from enum import IntEnum
 
 from conformance.harness.common import PATIENCE, until
@@ -36,16 +36,19 @@ class Code(IntEnum):
     UNSUPPORTED_VERSION = 35
     INVALID_REPLICA_ASSIGNMENT = 39
     INVALID_CONFIG = 40
+    INVALID_REQUEST = 42
     OUT_OF_ORDER_SEQUENCE_NUMBER = 45
     INVALID_PRODUCER_EPOCH = 47
     INVALID_TXN_STATE = 48
     CONCURRENT_TRANSACTIONS = 51
     TRANSACTIONAL_ID_AUTHORIZATION_FAILED = 53
     SECURITY_DISABLED = 54
+    KAFKA_STORAGE_ERROR = 56
     SASL_AUTHENTICATION_FAILED = 58
     UNSUPPORTED_COMPRESSION_TYPE = 76
     INVALID_RECORD = 87
     UNSTABLE_OFFSET_COMMIT = 88
+    UNACCEPTABLE_CREDENTIAL = 93
     UNKNOWN_TOPIC_ID = 100
 
 
@@ -141,8 +144,8 @@ class Link:
         names = [{"name": it} for it in topics] or None
         return self.call("Metadata", 9, topics=names, allow_auto_topic_creation=False)
 
-    def send_batch(self, topic, data, acks=-1, transactional_id=None):
-        topics = [{"name": topic, "partition_data": [{"index": 0, "records": data}]}]
+    def send_batch(self, topic, data, acks=-1, transactional_id=None, partition=0):
+        topics = [{"name": topic, "partition_data": [{"index": partition, "records": data}]}]
         self.send(
             "Produce", 8, transactional_id=transactional_id, acks=acks, timeout_ms=5000, topic_data=topics
         )
@@ -156,9 +159,9 @@ class Link:
         self.send_batch(topic, data, **options)
         return self.receipt()
 
-    def send_fetch(self, topic, offset=0, committed=False, wait_ms=0, epoch=-1):
+    def send_fetch(self, topic, offset=0, committed=False, wait_ms=0, epoch=-1, partition=0):
         one = {"fetch_offset": offset, "partition_max_bytes": 1 << 20, "current_leader_epoch": epoch}
-        topics = [{"topic": topic, "partitions": [one]}]
+        topics = [{"topic": topic, "partitions": [one | {"partition": partition}]}]
         self.send(
             "Fetch", 11, max_wait_ms=wait_ms, min_bytes=1, isolation_level=int(committed), topics=topics
         )
@@ -223,15 +226,15 @@ def leader_link(cluster, topic):
 
 
 class Transaction:
-    """A transactional producer that writes to partition 0 of one topic. `link` may be replaced."""
+    """A transactional producer that writes to one topic. `link` may be replaced."""
 
     def __init__(self, link, name, topic):
-        self.link, self.topic, self.sequence = link, topic, 0
+        self.link, self.topic, self.sequences = link, topic, Counter()
         self.by = link.producer(name)
         self.who = {"transactional_id": name, "producer_id": self.by[0], "producer_epoch": self.by[1]}
 
-    def begin(self):
-        fields = self.who | {"topics": [{"name": self.topic, "partitions": [0]}]}
+    def begin(self, partition=0):
+        fields = self.who | {"topics": [{"name": self.topic, "partitions": [partition]}]}
         fields = {f"v3_and_below_{name}": value for name, value in fields.items()}
 
         def add():
@@ -240,10 +243,13 @@ class Transaction:
 
         assert settled(add) == Code.NONE
 
-    def produce(self, *values):
-        data = batch(*values, by=self.by, sequence=self.sequence, transactional=True)
-        code, offset = self.link.produce(self.topic, data, transactional_id=self.who["transactional_id"])
-        self.sequence += 0 if code else len(values)
+    def produce(self, *values, partition=0, link=None):
+        data = batch(*values, by=self.by, sequence=self.sequences[partition], transactional=True)
+        name = self.who["transactional_id"]
+        code, offset = (link or self.link).produce(
+            self.topic, data, transactional_id=name, partition=partition
+        )
+        self.sequences[partition] += 0 if code else len(values)
         return code, offset
 
     def add_group(self, group):
