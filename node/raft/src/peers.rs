@@ -278,6 +278,8 @@ pub async fn hello(
         // The second counts.
         let _ = tokio::time::timeout(HELLO_TIMEOUT, client.hello(me.hello(active))).await;
     }
+    // What it acknowledges during the call may be newer than its answer.
+    let acknowledged = confirmed.get(id, shard, term);
     let starts_until = tokio::time::Instant::now() + START_TIMEOUT;
     let answer = loop {
         let answer = tokio::time::timeout(HELLO_TIMEOUT, client.hello(me.hello(active)))
@@ -314,7 +316,7 @@ pub async fn hello(
     let tail = answer.tails.iter().find(|t| t.shard == shard);
     let tail = tail.ok_or_else(|| silent(format!("it is not serving shard {shard}")))?;
     let last = tail.last.map(log_id_from_wire);
-    match confirmed.get(id, shard, term) {
+    match acknowledged {
         Some(noted) if last.as_ref() < Some(&noted) => Err(HelloError::WentBack {
             name: peer.name.clone(),
             id,
