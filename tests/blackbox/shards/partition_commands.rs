@@ -321,6 +321,7 @@ fn repeating_an_interrupted_quota_update_reaches_every_partition() {
         let update = || namespaces.update("default", quotas, Some(revision));
         let has_begun = async { while show("default@0").await.revision == revision {} };
         tokio::select! {
+            biased;
             _ = update() => {}
             () = has_begun => {}
         }

@@ -218,9 +218,7 @@ pub async fn run(args: Args) -> Result<(), Failure> {
             args.amqp.inspect(|port| note(&format!("AMQP at {login}@{}/", local(*port))));
             kafka.first().inspect(|first| note(&format!("Kafka at {}", first.addr())));
             build_info::warn_if_unoptimised();
-            if !is_new {
-                warn_if_old_format(&nodes);
-            }
+            warn_if_old_format(&nodes, is_new);
             stop.asked().await;
         }
     }
@@ -239,10 +237,10 @@ fn data_dir(args: &Args, parts: &Components) -> (PathBuf, Option<Ephemeral>) {
     }
 }
 
-fn warn_if_old_format(nodes: &[Node]) {
+fn warn_if_old_format(nodes: &[Node], is_new: bool) {
     let replicas = nodes.iter().flat_map(|node| node.service().directory().replicas());
     let active = replicas.map(|shard| shard.replica.written_version()).max();
-    if let Some(version) = active.filter(|version| *version < quorate_machine::FORMAT_VERSION) {
+    if let Some(version) = active.filter(|version| !is_new && *version < quorate_machine::FORMAT_VERSION) {
         warn(&format!(
             "the data has the older format version {version}; run `quorate cluster upgrade finalize`"
         ));
