@@ -14,6 +14,12 @@ use tokio::time::Instant;
 const BURST: Duration = Duration::from_secs(1);
 /// How often the quota of a namespace is looked at.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// Borrowers are refused only beyond this debt, because some clients do not retry.
+const DEBT_MAX: Duration = Duration::from_secs(3600);
+/// The same for an amount that the longest pause does not pay for.
+const LARGE_DEBT_MAX: Duration = Duration::from_secs(300);
+/// For each of these in the debt, a borrower pauses for its cost once more.
+const PRICE_STEP: Duration = Duration::from_secs(10);
 /// Above so many, those are forgotten that have not used anything for a while.
 const REMEMBERED: usize = 1024;
 
@@ -51,29 +57,43 @@ impl Used {
         Self { per_second, looked_at: until, until, borrowed_until: until, share_until: until }
     }
 
+    fn cost(&self, amount: u64) -> Duration {
+        let micros = (u128::from(amount) * 1_000_000).checked_div(self.per_second.into()).unwrap_or(0);
+        Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
+    }
+
     /// Uses so much, or says how long it takes until that is possible.
-    fn take(&mut self, amount: u64, now: Instant, debt_max: Duration) -> Result<Duration, Duration> {
-        if self.per_second == 0 {
-            return Ok(Duration::ZERO);
+    fn take(&mut self, amount: u64, now: Instant) -> Result<(), Duration> {
+        let is_shared = now < self.borrowed_until;
+        let from = if is_shared { self.share_until.min(self.until) } else { self.until };
+        if from > now {
+            return Err(from - now);
         }
-        let earliest = now.checked_sub(BURST).unwrap_or(now);
-        let until = self.until.max(earliest);
-        let takes_us = u128::from(amount) * 1_000_000 / u128::from(self.per_second);
-        let takes = Duration::from_micros(u64::try_from(takes_us).unwrap_or(u64::MAX));
-        if debt_max.is_zero() && now < self.borrowed_until {
-            if self.share_until > now {
-                return Err(self.share_until.min(until) - now);
-            }
-            self.share_until = self.share_until.max(earliest) + 2 * takes;
-        } else if until > now + debt_max {
-            return Err(until - now);
-        }
-        self.until = until + takes;
-        if !debt_max.is_zero() {
+        self.until = paid_at(self.until, self.cost(amount), now);
+        if is_shared {
+            self.share_until = paid_at(self.share_until, 2 * self.cost(amount), now);
             self.borrowed_until = self.until;
         }
-        Ok(self.until.saturating_duration_since(now))
+        Ok(())
     }
+
+    /// Uses so much in advance, and returns the borrower's pause. The error is the debt.
+    fn borrow(&mut self, amount: u64, now: Instant, pause_max: Duration) -> Result<Duration, Duration> {
+        let cost = self.cost(amount);
+        let debt = self.until.saturating_duration_since(now);
+        if debt > if cost > pause_max { LARGE_DEBT_MAX } else { DEBT_MAX } {
+            return Err(debt);
+        }
+        self.until = paid_at(self.until, cost, now);
+        self.borrowed_until = self.until;
+        // It pays for its own amount, at a price that rises until all borrowers together keep the rate.
+        let price = 1 + (debt.as_secs() / PRICE_STEP.as_secs()) as u32;
+        Ok(cost.saturating_mul(price).min(self.until.saturating_duration_since(now)).min(pause_max))
+    }
+}
+
+fn paid_at(before: Instant, cost: Duration, now: Instant) -> Instant {
+    before.max(now.checked_sub(BURST).unwrap_or(now)) + cost
 }
 
 fn take(
@@ -82,17 +102,15 @@ fn take(
     amount: u64,
     per_second: impl FnOnce() -> Option<u64>,
 ) -> Result<(), Duration> {
-    borrow(all, whose, amount, per_second, Duration::ZERO).map(drop)
+    update(all, whose, per_second, |used, now| used.take(amount, now))
 }
 
-/// Takes the amount unless the debt exceeds `debt_max` already. Either way, it returns the debt.
-fn borrow(
+fn update<T>(
     all: &Mutex<BTreeMap<String, Used>>,
     whose: &str,
-    amount: u64,
     per_second: impl FnOnce() -> Option<u64>,
-    debt_max: Duration,
-) -> Result<Duration, Duration> {
+    change: impl FnOnce(&mut Used, Instant) -> T,
+) -> T {
     let now = Instant::now();
     let mut all = all.lock();
     let used = match all.get_mut(whose) {
@@ -111,7 +129,7 @@ fn borrow(
         }
         used.looked_at = now;
     }
-    used.take(amount, now, debt_max)
+    change(used, now)
 }
 
 impl RateLimiter {
@@ -141,7 +159,7 @@ impl RateLimiter {
     /// The same for a publisher that pauses afterwards. Returns for how long.
     ///
     /// # Errors
-    /// The pause for earlier messages, if it exceeds `pause_max`.
+    /// The debt for earlier messages, if pauses of `pause_max` have not kept it in bounds.
     pub fn publish_ahead(
         &self,
         namespace: &str,
@@ -149,7 +167,7 @@ impl RateLimiter {
         quota: impl FnOnce() -> Option<u64>,
         pause_max: Duration,
     ) -> Result<Duration, Duration> {
-        borrow(&self.namespaces, namespace, messages, quota, pause_max)
+        update(&self.namespaces, namespace, quota, |used, now| used.borrow(messages, now, pause_max))
     }
 
     /// Uses a request of a user.
@@ -185,16 +203,36 @@ mod tests {
         assert!((0..9).all(|_| take(&all, "c", 1_000_000, || Some(0)).is_ok()), "0 is no bound");
     }
 
+    const PAUSE_MAX: Duration = Duration::from_secs(10);
+
     #[tokio::test(start_paused = true)]
-    async fn borrowers_leave_half_of_the_rate_to_the_others() {
-        let all = Mutex::default();
-        let mut taken = [0, 0];
-        for _ in 0..20_000 {
-            taken[0] += u32::from(borrow(&all, "a", 1, || Some(100), BURST).is_ok());
-            taken[1] += u32::from(take(&all, "a", 1, || Some(100)).is_ok());
-            tokio::time::advance(Duration::from_millis(1)).await;
+    async fn others_keep_half_of_the_rate_until_a_debt_is_paid() {
+        let began = Instant::now();
+        let mut used = Used::new(10, began);
+        assert_eq!(used.borrow(400, began, PAUSE_MAX), Ok(PAUSE_MAX));
+        let waits = (0..10_000).map(|step| used.take(1, began + step * Duration::from_millis(10)).err());
+        assert!(waits.flatten().all(|wait| wait <= Duration::from_millis(200)));
+        assert!(used.until <= began + Duration::from_secs(101), "the debt is paid");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn bulk_borrower_is_refused_while_a_small_one_pauses_briefly() {
+        let now = Instant::now();
+        let mut used = Used::new(100, now);
+        assert_eq!((0..9).filter(|_| used.borrow(10_000, now, PAUSE_MAX).is_ok()).count(), 4);
+        assert_eq!(used.borrow(1, now, PAUSE_MAX), Ok(Duration::from_millis(400)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn many_borrowers_that_pause_keep_the_rate_without_a_refusal() {
+        let began = Instant::now();
+        let mut used = Used::new(100, began);
+        let mut turns = [began; 20];
+        for _ in 0..100_000 {
+            turns.sort_unstable();
+            turns[0] += used.borrow(10, turns[0], PAUSE_MAX).expect("it is taken");
         }
-        assert!(taken.iter().all(|count| (1000..=1150).contains(count)), "{taken:?}");
+        assert!((9700..=10_000).contains(&(turns[0] - began).as_secs()));
     }
 
     #[tokio::test(start_paused = true)]

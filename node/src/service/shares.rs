@@ -44,7 +44,7 @@ impl Service {
     /// Counts messages against the rate limit, and returns how long their publisher has to pause.
     ///
     /// # Errors
-    /// The pause for earlier messages exceeds `pause_max`, so these may not be published.
+    /// The namespace is too far ahead of its quota, so these may not be published.
     pub fn charge_publish(
         &self,
         context: &Context,

@@ -1,5 +1,6 @@
 """Topics with partitions outside shard 0, and the outage or loss of their shard."""
 
+import shutil
 from contextlib import ExitStack
 
 import pytest
@@ -81,16 +82,19 @@ def open_in_data_shard(link, data_nodes, name):
     return own
 
 
-def test_a_restored_shard_ends_only_orphaned_transactions_and_reuses_no_offsets(split, tmp_path):
+def test_a_restored_shard_ends_only_its_own_transactions_and_reuses_no_offsets(split, tmp_path):
     cluster, data_nodes = split
     [member], backup = cluster.nodes, tmp_path / "backup"
     with Link(member.address) as link:
-        aborted, committed, live = (
-            open_in_data_shard(link, data_nodes, it) for it in ("aborted", "committed", "live")
+        aborted, committed, affected = (
+            open_in_data_shard(link, data_nodes, it) for it in ("aborted", "committed", "affected")
         )
+        live = Transaction(link, "live", "t")
+        live.begin()
+        assert live.produce(b"live") == (Code.NONE, 0)
         cluster.cli("cluster", "backup", backup, "--timeout=60s")
         assert aborted.end(False) == committed.end(True) == Code.NONE
-    until("the markers", lambda: len(cluster.cli("transactions", "-o", "json").splitlines()) == 1)
+    until("the markers", lambda: len(cluster.cli("transactions", "-o", "json").splitlines()) == 2)
     later = create(cluster.bootstrap, 2)
     lost = write(cluster.bootstrap, later, numbers(50), partition=1)
 
@@ -113,8 +117,31 @@ def test_a_restored_shard_ends_only_orphaned_transactions_and_reuses_no_offsets(
         def fetch():
             return live.link.fetch("t", committed=True, partition=1)
 
-        # The search that ends the first two transactions also finds the third.
-        until("the end of the orphans", lambda: fetch().last_stable_offset >= 2)
-        assert (records(fetch()), fetch().last_stable_offset) == ([(1, b"committed")], 2)
+        until("the end of the orphans", lambda: fetch().last_stable_offset >= 3)
+        assert records(fetch()) == [(1, b"committed")]
+        affected.link = live.link
+        assert affected.end(True) == Code.INVALID_PRODUCER_EPOCH
+        # The same search has found this one in shard 0.
         assert live.end(True) == Code.NONE
-        until("the commit", lambda: records(fetch()) == [(1, b"committed"), (2, b"live")])
+        until("the commit", lambda: records(live.link.fetch("t", committed=True)) == [(0, b"live")])
+
+
+def test_a_restore_fences_producers_that_started_after_the_backup(start, tmp_path):
+    cluster = start(size=1)
+    [node], backup = cluster.nodes, tmp_path / "backup"
+    create(cluster.bootstrap, name="t")
+    with Link(node.address) as link:
+        Transaction(link, "job", "t")
+        cluster.cli("cluster", "backup", backup, "--timeout=60s")
+        later = [Transaction(link, "job", "t") for _ in range(3)]
+    node.kill()
+    shutil.rmtree(node.data)
+    output(quorate("cluster", "restore", backup, "--data-dir", node.data))
+    node.start([node])
+    cluster.heal()
+
+    with Link(node.address) as link:
+        for own in later:
+            own.link = link
+            assert own.end(True) == Code.INVALID_PRODUCER_EPOCH
+        assert Transaction(link, "job", "t").by[0] != later[0].by[0]

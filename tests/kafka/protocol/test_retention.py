@@ -53,9 +53,13 @@ def test_retention_bytes_follows_the_compression_type_of_the_topic(tenant):
         *[b'{"order":%d,"status":"shipped","customer":"anna","currency":"EUR"}' % it for it in range(100)]
     )
     for kind in ("gzip", "producer"):
-        tenant.create(kind, config={"retention.bytes": 20_000, "compression.type": kind})
+        tenant.create(kind, config={"compression.type": kind})
         for _ in range(25):
             tenant.write(kind, data)
+        limit = [{"name": "retention.bytes", "value": "20000"}]
+        topic = {"resource_type": 2, "resource_name": kind, "configs": limit}
+        [changed] = tenant.link.call("IncrementalAlterConfigs", 1, resources=[topic]).responses
+        assert changed.error_code == Code.NONE
     until("retention", lambda: tenant.link.offset_at("producer", -2).offset > 0)
     await_cleaning(tenant)
     assert tenant.link.offset_at("gzip", -2).offset == 0

@@ -139,12 +139,20 @@ def test_transactions_need_grants_on_their_keys(tenant):
         assert set(listed(tenant)) == ({"foreign"} if may_abort else {"foreign", "own"})
 
 
-def write_abort_marker(own):
+def write_abort_marker(own, expected=Code.NONE):
     """What `kafka-transactions abort` sends for partition 0."""
     marker = {"producer_id": own.by[0], "producer_epoch": own.by[1], "transaction_result": False}
     topics = [{"name": own.topic, "partition_indexes": [0]}]
     [answer] = own.link.call("WriteTxnMarkers", 1, markers=[marker | {"topics": topics}]).markers
-    assert answer.topics[0].partitions[0].error_code == Code.NONE
+    assert answer.topics[0].partitions[0].error_code == expected
+
+
+def test_a_marker_of_an_earlier_epoch_aborts_nothing(tenant):
+    tenant.create("t")
+    earlier = Transaction(tenant.link, "job", "t")
+    own = opened(tenant, "job")
+    write_abort_marker(earlier, Code.INVALID_PRODUCER_EPOCH)
+    assert own.end(True) == Code.NONE
 
 
 def test_a_marker_aborts_a_live_transaction_in_all_partitions(tenant):

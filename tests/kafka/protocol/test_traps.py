@@ -307,3 +307,15 @@ def test_errors_carry_offset_minus_one(cluster, topic, link):
     Transaction(link, name, topic).begin()
     assert own.produce(b"fenced") == (Code.INVALID_PRODUCER_EPOCH, -1)
     assert [link.offset_at(topic, -1, committed=it).offset for it in (True, False)] == [2, 2]
+
+
+def test_offsets_are_accepted_while_their_producer_adds_a_partition(tenant):
+    tenant.create("t")
+    own, other = Transaction(tenant.link, "job", "t"), tenant.connect()
+    topics = [{"name": "t", "partitions": [{"committed_offset": 1}]}]
+    for _ in range(10):
+        own.add_group("g")
+        other.send("TxnOffsetCommit", 2, topics=topics, group_id="g", **own.who)
+        own.begin()
+        assert other.receive().topics[0].partitions[0].error_code == Code.NONE
+        assert own.end(True) == Code.NONE

@@ -9,7 +9,7 @@ use quorate_node::service::logs::Gateway as Callable;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::cluster::brokers::{self, Brokers};
-use crate::limits::{REQUEST_BUDGET_BYTES, RESPONSE_BUDGET_BYTES, WAITING_BUDGET_BYTES};
+use crate::limits::{REQUEST_BUDGET_BYTES, RESPONSE_BUDGET_BYTES, UPLOAD_BUDGET_BYTES, WAITING_BUDGET_BYTES};
 use crate::{connection, groups, topics, transactions};
 
 const PATTERN_PLACES: usize = 8;
@@ -43,6 +43,7 @@ pub(crate) struct Shared {
     /// The advertised address of each listener.
     pub(crate) listeners: Vec<String>,
     pub(crate) requests: Budget,
+    pub(crate) uploads: Budget,
     pub(crate) waiting: Budget,
     pub(crate) responses: Budget,
     /// The threads that may compress or decompress at once.
@@ -72,6 +73,7 @@ impl Gateway {
             config,
             listeners: ports.iter().map(|port| port.advertised.clone()).collect(),
             requests: Budget::new(REQUEST_BUDGET_BYTES),
+            uploads: Budget::new(UPLOAD_BUDGET_BYTES),
             waiting: Budget::new(WAITING_BUDGET_BYTES),
             responses: Budget::new(RESPONSE_BUDGET_BYTES),
             threads: Budget::new(tokio::runtime::Handle::current().metrics().num_workers().max(2)),

@@ -12,8 +12,10 @@ pub const DECODED_FACTOR: usize = 64;
 pub const SMALL_BYTES_MAX: usize = 64 << 10;
 /// The requests that a node is reading or handling, with a fair share for each namespace.
 pub const REQUEST_BUDGET_BYTES: usize = 256 << 20;
-/// The same for requests that wait for records or for their own bytes.
+/// The same for requests that wait for records.
 pub const WAITING_BUDGET_BYTES: usize = 512 << 20;
+/// The same for requests other than Produce, while their bytes arrive.
+pub const UPLOAD_BUDGET_BYTES: usize = 64 << 20;
 /// The same for responses, except those of the send budget.
 pub const RESPONSE_BUDGET_BYTES: usize = 256 << 20;
 /// What one request may take of that.
@@ -26,8 +28,6 @@ pub const REQUEST_STEPS_MAX: usize = 65_536;
 pub const REQUEST_TIME_MAX: Duration = Duration::from_secs(60);
 /// A throttled connection pauses no longer, which is well within the clients' request timeouts.
 pub const THROTTLE_MAX: Duration = Duration::from_secs(10);
-/// Batches are refused only this far ahead of a rate quota, because some clients do not retry.
-pub const RATE_DEBT_MAX: Duration = Duration::from_secs(300);
 /// The rest of a request has to arrive, and a response has to be taken, within this time.
 pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Produce requests of a connection that wait for their responses.

@@ -79,6 +79,10 @@ async fn write_all(mut to: impl AsyncWrite + Unpin, mut pending: mpsc::Receiver<
         let written =
             timeout(TRANSFER_TIMEOUT, async { to.write_all(&response.frame).await.and(to.flush().await) });
         is_open = matches!(written.await, Ok(Ok(())));
+        if !is_open {
+            // The client may have sent its unread requests again on another connection.
+            pending.close();
+        }
     }
     let _ = timeout(TRANSFER_TIMEOUT, to.shutdown()).await;
 }
@@ -161,7 +165,7 @@ impl Connection {
             return None;
         }
         // A slow sender must not hold the memory for decoding.
-        let budget = if factor == 1 { &self.gateway.requests } else { &self.gateway.waiting };
+        let budget = if factor == 1 { &self.gateway.requests } else { &self.gateway.uploads };
         let mut permit = None;
         if length > SMALL_BYTES_MAX {
             permit = Some(budget.share(owner.unwrap_or_default()).acquire(length).await);

@@ -78,7 +78,9 @@ impl Matches {
             *self = Self { pattern: hash(pattern), by_name: BTreeMap::new() };
         }
         for Topic { name, .. } in new {
-            self.by_name.insert(hash(name), in_turn(caller, || regex.is_match(name)).await);
+            let matches = || regex.is_match(name);
+            let is_match = if steps == 1 { matches() } else { in_turn(caller, matches).await };
+            self.by_name.insert(hash(name), is_match);
             let spent = caller.spend(steps * name.len().div_ceil(NAME_BYTES_PER_STEP)).await;
             spent.or(Err(Code::CoordinatorLoadInProgress))?;
         }
@@ -101,7 +103,7 @@ async fn in_turn<T>(caller: &Caller, work: impl FnOnce() -> T) -> T {
 fn compile(pattern: &str) -> Result<(Regex, usize), Fault> {
     let mut problem = "the pattern is too long".to_owned();
     for (bytes, steps) in SIZES.into_iter().filter(|_| pattern.len() <= PATTERN_BYTES_MAX) {
-        match RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(bytes).build() {
+        match RegexBuilder::new(&format!("^(?:{})$", without_quotes(pattern))).size_limit(bytes).build() {
             // Matching keeps the places of all groups for each state.
             Ok(regex) if regex.captures_len() * bytes > CAPTURE_BYTES_MAX => {
                 return Err(Fault::new(
@@ -114,4 +116,31 @@ fn compile(pattern: &str) -> Result<(Regex, usize), Fault> {
         }
     }
     Err(Fault::new(Code::InvalidRegularExpression, problem))
+}
+
+/// Escapes what is between `\Q` and `\E`. Java's `Pattern.quote` writes these, and the library lacks them.
+fn without_quotes(mut pattern: &str) -> String {
+    let mut plain = String::new();
+    while let Some((before, after)) = pattern.split_once('\\') {
+        plain.push_str(before);
+        if let Some(quoted) = after.strip_prefix('Q') {
+            let (text, rest) = quoted.split_once("\\E").unwrap_or((quoted, ""));
+            plain.push_str(&regex_lite::escape(text));
+            pattern = rest;
+        } else {
+            let (escaped, rest) = after.split_at(after.ceil_char_boundary(1));
+            plain.extend(["\\", escaped]);
+            pattern = rest;
+        }
+    }
+    plain + pattern
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn quoted_text_is_escaped() {
+        assert_eq!(super::without_quotes(r"\Qa.b\E\d\\Q.\Q."), r"a\.b\d\\Q.\.");
+        assert_eq!(super::without_quotes(r"a\"), r"a\");
+    }
 }

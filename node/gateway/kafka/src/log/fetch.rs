@@ -22,7 +22,7 @@ use crate::topics::settings::Configs;
 use crate::wire::encode::{Writer, messages};
 use crate::wire::{message_sets, topic_name};
 
-/// A fetch that has too little so far reads again after this time, which doubles.
+/// A fetch that has too little so far reads again after this time, which doubles up to the next.
 const REREAD_AFTER: Duration = Duration::from_millis(10);
 
 /// How often a fetch reads that got no watch, or no memory to wait.
@@ -105,7 +105,7 @@ pub(crate) async fn fetch(caller: &Caller, mut request: FetchRequest) -> FetchRe
         }
         if bytes > 0 {
             sleep_until(deadline.min(Instant::now() + reread_after)).await;
-            reread_after *= 2;
+            reread_after = POLL_INTERVAL.min(2 * reread_after);
         }
         let deposed =
             select_all(Vec::from_iter(shards.values().map(|context| Box::pin(service.deposed(context)))));

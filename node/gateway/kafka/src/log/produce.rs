@@ -21,7 +21,7 @@ use super::unconfirmed::Unconfirmed;
 use crate::caller::{Caller, Partitions, permit};
 use crate::connection::dispatch::{Head, Response};
 use crate::fault::{Fault, Told as _};
-use crate::limits::{DECOMPRESSED_BYTES_MAX, ITEM_BYTES, RATE_DEBT_MAX, SMALL_BYTES_MAX, THROTTLE_MAX};
+use crate::limits::{DECOMPRESSED_BYTES_MAX, ITEM_BYTES, SMALL_BYTES_MAX, THROTTLE_MAX};
 use crate::topics::settings::Configs;
 use crate::transactions;
 use crate::wire::decode::Batch;
@@ -169,8 +169,7 @@ impl Start<'_> {
 
     /// Kafka compresses a batch with its topic's codec before retention counts it.
     async fn counted_bytes(&self, log: &LogInfo, sent: &[u8], batch: &Batch) -> usize {
-        let has_limit = log.settings.as_ref().is_some_and(|settings| settings.retention_bytes != 0);
-        if !has_limit || ["producer", "uncompressed"].contains(&Configs::of(log).text("compression.type")) {
+        if ["producer", "uncompressed"].contains(&Configs::of(log).text("compression.type")) {
             return sent.len();
         }
         let _thread = self.caller.gateway.threads.share(&*self.caller.owner).acquire(1).await;
@@ -214,7 +213,7 @@ impl Start<'_> {
                 "a timestamp is outside the range that the topic allows",
             ));
         }
-        let pause = service.charge_publish(&context, batch.append.lengths.len() as u64, RATE_DEBT_MAX);
+        let pause = service.charge_publish(&context, batch.append.lengths.len() as u64, THROTTLE_MAX);
         self.caller.throttle(*pause.as_ref().unwrap_or(&THROTTLE_MAX));
         pause.map_err(CommandError::from)?;
         batch.append.queue = topic.into();

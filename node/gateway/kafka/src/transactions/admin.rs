@@ -179,6 +179,9 @@ pub(crate) async fn abort(caller: &Caller, request: WriteTxnMarkersRequest) -> W
                     let open = Vec::from_iter(
                         own.filter_map(|it| orphans::report(&context, &topic.name, it, Marker::Abort)),
                     );
+                    if open.iter().any(|it| i64::from(it.epoch) > marker.producer_epoch.into()) {
+                        return Err(Code::InvalidProducerEpoch.into());
+                    }
                     if !open.is_empty() {
                         cluster::resolve(&caller.gateway, context.owner(), open).await?;
                         caller.service().record_abort(&context, &format!("producer {producer}")).await;

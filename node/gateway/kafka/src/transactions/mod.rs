@@ -11,6 +11,7 @@ pub(crate) mod orphans;
 pub(crate) mod requests;
 pub(crate) mod stalls;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kafka_protocol::ResponseError as Code;
@@ -85,6 +86,9 @@ struct State {
     /// How often the home had lost data when this was stored.
     #[prost(uint64, tag = "11")]
     data_loss_epoch: u64,
+    /// The last recovery of each shard of `partitions`, when the transaction first used it.
+    #[prost(btree_map = "uint32, uint64", tag = "12")]
+    recoveries: BTreeMap<u32, u64>,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
@@ -124,7 +128,10 @@ impl Transaction {
         let is_late = own.state.due_ms(own.data_loss_epoch).is_some_and(|due| due <= own.now_ms());
         // After a data loss, its producer may be in a transaction of which records or partitions are missing.
         let is_lost = own.exists() && own.state.data_loss_epoch != own.data_loss_epoch;
-        if is_lost || is_late && own.state.phase() == Phase::Ongoing {
+        if is_lost {
+            // The next epochs may have been given out already. After the last one, the id gets a new producer.
+            own.fence_with(i16::MAX.into(), true).await?;
+        } else if own.state.phase() == Phase::Ongoing && (is_late || own.may_lack_records()) {
             own.fence(true).await?;
         }
         own.complete().await.map_err(|fault| Fault { code: Code::ConcurrentTransactions, ..fault })?;
@@ -141,6 +148,11 @@ impl Transaction {
             state: State { id: id.into(), ..state },
             data_loss_epoch,
         })
+    }
+
+    fn may_lack_records(&self) -> bool {
+        let directory = self.gateway.service.directory();
+        self.state.recoveries.iter().any(|(shard, known)| directory.last_recovery(*shard) != *known)
     }
 
     fn exists(&self) -> bool {
@@ -171,8 +183,12 @@ impl Transaction {
 
     /// Raises the epoch, which aborts an open transaction.
     async fn fence(&mut self, may_return: bool) -> Result<(), Fault> {
+        self.fence_with((self.state.epoch + 1).min(i16::MAX.into()), may_return).await
+    }
+
+    async fn fence_with(&mut self, epoch: i32, may_return: bool) -> Result<(), Fault> {
         self.state.former_epoch = may_return.then_some(self.state.epoch);
-        self.state.epoch = (self.state.epoch + 1).min(i16::MAX.into());
+        self.state.epoch = epoch;
         if self.state.phase() == Phase::Ongoing {
             self.state.set_phase(Phase::PrepareAbort);
         }

@@ -56,30 +56,34 @@ pub(crate) async fn keep_resolving(gateway: Arc<Shared>) {
 }
 
 async fn search(gateway: &Arc<Shared>, shard: u32) -> Result<(), Fault> {
+    let mut names = gateway.service.ledger_namespaces(shard, "").await?;
+    names.sort_by(|one, other| split(one).cmp(&split(other)));
     let mut result = Ok(());
-    for name in gateway.service.ledger_namespaces(shard, "").await? {
-        tokio::task::yield_now().await;
-        let partition = bind(&name, split(&name).1.unwrap_or(0));
-        result = result.and(search_partition(gateway, partition).await);
+    for partitions in Vec::from_iter(names.chunk_by(|one, other| split(one).0 == split(other).0)) {
+        result = result.and(search_namespace(gateway, partitions).await);
     }
     result
 }
 
-async fn search_partition(gateway: &Arc<Shared>, partition: String) -> Result<(), Fault> {
+async fn search_namespace(gateway: &Arc<Shared>, partitions: &[String]) -> Result<(), Fault> {
     let service = &gateway.service;
-    let context = service.admit_node(partition)?;
-    for log in service.logs(&context).await? {
-        if log.bounds.stable == log.bounds.end {
-            continue;
-        }
-        let appenders = service.appenders(&context, &log.name, PRODUCERS_MAX).await?.unwrap_or_default();
-        let open =
-            Vec::from_iter(appenders.iter().filter_map(|it| report(&context, &log.name, it, Marker::Begin)));
-        for some in open.chunks(REPORTS_PER_CALL) {
-            cluster::resolve(gateway, context.owner(), some.to_vec()).await?;
+    let namespace = split(&partitions[0]).0;
+    let mut open = Vec::new();
+    for name in partitions {
+        tokio::task::yield_now().await;
+        let context = service.admit_node(bind(name, split(name).1.unwrap_or(0)))?;
+        let mut logs = service.logs(&context).await?;
+        logs.retain(|log| log.bounds.stable < log.bounds.end);
+        for log in logs {
+            for appender in service.appenders(&context, &log.name, PRODUCERS_MAX).await?.unwrap_or_default() {
+                open.extend(report(&context, &log.name, &appender, Marker::Begin));
+                if open.len() == REPORTS_PER_CALL {
+                    cluster::resolve(gateway, namespace, std::mem::take(&mut open)).await?;
+                }
+            }
         }
     }
-    Ok(())
+    if open.is_empty() { Ok(()) } else { cluster::resolve(gateway, namespace, open).await }
 }
 
 /// On the coordinator: ends the reported transactions, except those that may go on.

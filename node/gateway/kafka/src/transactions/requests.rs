@@ -18,6 +18,7 @@ use quorate_machine::command::{Marker, Permission, Put, Subject};
 use quorate_node::service::Context;
 use quorate_node::service::access::Need;
 use quorate_node::service::logs::LedgerWrite;
+use quorate_terms::partitions::bind;
 
 use super::{Partition, Phase, Transaction, stalls};
 use crate::caller::{self, Caller, permit_key};
@@ -73,6 +74,12 @@ impl Transaction {
             // By the clock, so that it also grows across a restore.
             (state.serial, state.started_at_ms) = ((state.serial + 1).max(now_ms * 1000), now_ms);
             state.set_phase(Phase::Ongoing);
+            state.recoveries.clear();
+        }
+        let directory = self.gateway.service.directory();
+        for index in BTreeSet::from_iter(partitions.iter().map(|it| it.index)) {
+            let shard = directory.catalogue().shard_of(&bind(self.context.namespace(), index));
+            state.recoveries.entry(shard).or_insert_with(|| directory.last_recovery(shard));
         }
         state.partitions =
             BTreeSet::from_iter(state.partitions.iter().chain(partitions).cloned()).into_iter().collect();
@@ -222,40 +229,46 @@ pub(crate) async fn add_offsets(caller: &Caller, request: AddOffsetsToTxnRequest
     build!(AddOffsetsToTxnResponse { error_code: add.await.map_err(told(caller, 2)).code() })
 }
 
+async fn store_offsets(caller: &Caller, request: &TxnOffsetCommitRequest) -> Result<Vec<i16>, Fault> {
+    let (own, group) = (load(caller, &request.transactional_id).await?, request.group_id.as_str());
+    stalls::cancel(caller, &request.transactional_id);
+    own.check(request.producer_id, request.producer_epoch)?;
+    if own.state.phase() != Phase::Ongoing || own.state.groups.iter().all(|known| known != group) {
+        return Err(Code::InvalidTxnState.into());
+    }
+    let counts = Vec::from_iter(request.topics.iter().map(|it| (it.name.as_str(), it.partitions.len())));
+    caller.spend_on_partitions(counts).await?;
+    let mut all = Vec::new();
+    for topic in &request.topics {
+        all.extend(topic.partitions.iter().map(|it| {
+            Offset::new(
+                &topic.name,
+                it.partition_index,
+                (it.committed_offset, it.committed_leader_epoch),
+                it.committed_metadata.as_ref(),
+            )
+        }));
+    }
+    let (generation, instance) =
+        (request.generation_id_or_member_epoch, request.group_instance_id.as_deref());
+    let by = Committer { generation, member: &request.member_id, instance, is_transactional: true };
+    offsets::store(caller, (group, by), all, Some((own.state.producer, own.place.unchanged()))).await
+}
+
 pub(crate) async fn commit_offsets(
     caller: &Caller,
     request: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
-    let store = async {
-        let (own, group) = (load(caller, &request.transactional_id).await?, request.group_id.as_str());
-        stalls::cancel(caller, &request.transactional_id);
-        own.check(request.producer_id, request.producer_epoch)?;
-        if own.state.phase() != Phase::Ongoing || own.state.groups.iter().all(|known| known != group) {
-            return Err(Code::InvalidTxnState.into());
-        }
-        let counts = Vec::from_iter(request.topics.iter().map(|it| (it.name.as_str(), it.partitions.len())));
-        caller.spend_on_partitions(counts).await?;
-        let mut all = Vec::new();
-        for topic in &request.topics {
-            all.extend(topic.partitions.iter().map(|it| {
-                Offset::new(
-                    &topic.name,
-                    it.partition_index,
-                    (it.committed_offset, it.committed_leader_epoch),
-                    it.committed_metadata.as_ref(),
-                )
-            }));
-        }
-        let (generation, instance) =
-            (request.generation_id_or_member_epoch, request.group_instance_id.as_deref());
-        let by = Committer { generation, member: &request.member_id, instance, is_transactional: true };
-        offsets::store(caller, (group, by), all, Some((own.state.producer, own.place.unchanged()))).await
-    };
+    let mut stored = store_offsets(caller, &request).await;
+    // librdkafka adds partitions at the same time, and would wait 500 ms before it tries again.
+    if stored.as_ref().is_err_and(Fault::is_conflict) {
+        stored = store_offsets(caller, &request).await;
+    }
     let retried = |it: Fault| {
         if it.code == Code::ConcurrentTransactions { Code::CoordinatorLoadInProgress.into() } else { it }
     };
     let (mut next, mut topics) =
-        (offsets::codes(store.await.map_err(told(caller, i16::MAX)).map_err(retried)), Vec::new());
+        (offsets::codes(stored.map_err(told(caller, i16::MAX)).map_err(retried)), Vec::new());
     for topic in &request.topics {
         let each = topic.partitions.iter().map(|it| {
             build!(TxnOffsetCommitResponsePartition {
