@@ -9,6 +9,7 @@ use crate::subs::runs;
 use crate::tables::chunk::bytes_of;
 use crate::tables::row::Consumer;
 use crate::tables::{Table, key, row};
+use crate::versions::{EXCHANGES, JOINS};
 
 pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
     let consumers = scan(store, &key::all(Table::Consumer))?;
@@ -18,6 +19,8 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
             format!("the {table:?} index has {rows} entries for {} consumers", consumers.len())
         })?;
     }
+    // These released versions may collect an expired queue's leases before its consumers, which are unusable.
+    let sweeps_early = (EXCHANGES..JOINS).contains(&crate::read::active_version(store).map_err(failed)?);
     let (mut waiting, mut attached) = (0, BTreeMap::new());
     for (key, value) in &consumers {
         let id = key::last_u64(key).map_err(failed)?;
@@ -46,7 +49,8 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
         }
         let runs = runs::held(store, sub, id, 0, u64::MAX).map_err(failed)?;
         let held: u64 = runs.iter().map(|run| run.count).sum();
-        ensure(held == row.outstanding, || {
+        let may_be_swept = sweeps_early && is_there(store, &key::ending(seat))?;
+        ensure(held == row.outstanding || may_be_swept && held < row.outstanding, || {
             format!("consumer {id}: lease counter is {}, expected {held}", row.outstanding)
         })?;
         // What it holds under a number that its subscription has no more may be on no disk any more.

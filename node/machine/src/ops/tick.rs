@@ -23,6 +23,7 @@ use crate::subs::{chunks, expire, following, limits, scan, session_end, status, 
 use crate::tables::key::{Due, Fields};
 use crate::tables::{Key, LaneId, SubId, Table, chunk, key};
 use crate::tx::Tx;
+use crate::versions::JOINS;
 use crate::work::{Kind, Step};
 
 pub(crate) fn tick<S: Store>(tx: &mut Tx<'_, S>) -> Done {
@@ -51,7 +52,7 @@ fn pass_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
         }
     }
     scan::go_on(tx)?;
-    if through {
+    if through && !(tx.version >= JOINS && following::is_ending(tx)?) {
         // What stands under a former number is still asked for by those who have not followed.
         garbage::sweep(tx)?;
     }

@@ -66,6 +66,12 @@ pub(crate) fn go_on<S: Store>(tx: &mut Tx<'_, S>) -> Result<bool, StoreError> {
     Ok(true)
 }
 
+/// Whether a deleted subscription still has consumers. A tick leaves some if a queue expires at its end.
+pub(crate) fn is_ending<S: Store>(tx: &Tx<'_, S>) -> Result<bool, StoreError> {
+    let all = key::all_ending();
+    Ok(tx.rows.uncounted().first(&all, &all.end())?.is_some())
+}
+
 /// From which consumer on it is to be gone on.
 fn leave_rest<S: Store>(tx: &mut Tx<'_, S>, seat: SubId, left: Option<u64>) -> Result<(), StoreError> {
     match left {

@@ -2,7 +2,9 @@
 
 use crate::common::{LEASE_MS, World, attach, positions, range};
 use bytes::Bytes;
-use quorate_machine::command::{Op, Order, Outcome, Settle};
+use quorate_machine::command::{
+    Attach, CreateQueue, DeclareQueue, Op, Order, Outcome, QueueOptions, RaiseVersion, Role, Settle,
+};
 use quorate_machine::effect::Effect;
 use quorate_machine::read;
 use quorate_machine::reply::{Refusal, Reply};
@@ -130,4 +132,26 @@ fn message_bodies_are_stored_without_copying_the_log_entry() {
     let (_, body) = world.store.rows().find(|(key, _)| key[0] == 8).expect("the body's row is there");
     assert!(within.contains(&body.as_ptr()), "the body was copied");
     assert!(world.store.get(&[9, 9]).expect("memory works").is_none());
+}
+
+#[test]
+fn expired_queue_keeps_its_leases_until_its_consumers_have_ended() {
+    for (version, keeps) in [(6, false), (7, true)] {
+        let mut world = World { version: Some(version), ..World::new() };
+        world.one(RaiseVersion { to: version }.into()).expect("it is known");
+        let create = CreateQueue { name: "jobs".into(), ..CreateQueue::default() };
+        let options = QueueOptions { expires_ms: 100, ..QueueOptions::default() };
+        world.one(DeclareQueue { create, options, replace: false }.into()).expect("the name is free");
+        world.publish(&["a"]);
+        let Op::Attach(consumer) = attach("jobs", 1, 1) else { panic!("another operation") };
+        world.one(Attach { role: Role::Passive.into(), ..consumer }.into()).expect("it attaches");
+        let has = |world: &World, table| world.store.rows().any(|(key, _)| key[0] == table);
+
+        world.rows_max = Some(1);
+        world.after(100).tick();
+        assert!(has(&world, Table::Consumer as u8));
+        assert_eq!(has(&world, Table::Held as u8), keeps);
+        world.tick();
+        assert!(!has(&world, Table::Consumer as u8) && !has(&world, Table::Held as u8));
+    }
 }
