@@ -33,8 +33,8 @@ pub struct Passwords {
     draw: Box<dyn Fn() -> [u8; 16] + Send + Sync>,
     looks: Semaphore,
     waiting: Semaphore,
-    /// The last result for each password that has been right, with the user's revision.
-    known: Mutex<BTreeMap<KnownPassword, (u64, bool)>>,
+    /// The last result for each password that has been right, with the hash that it was verified against.
+    known: Mutex<BTreeMap<KnownPassword, (Option<String>, bool)>>,
     key: [u8; 16],
 }
 
@@ -50,8 +50,8 @@ impl Passwords {
         Self { runner, draw: Box::new(draw), looks, waiting, known, key }
     }
 
-    /// Whether it is the password of a user of that revision, whose hash this is; none: there is no such
-    /// user, and it takes as long to say so.
+    /// Whether it is the password of the user whose hash this is; none: there is no such user,
+    /// and it takes as long to say so.
     ///
     /// # Errors
     /// Too many wait.
@@ -65,8 +65,7 @@ impl Passwords {
         let quick: [u8; 32] =
             Sha256::new().chain_update(key).chain_update(password.expose()).finalize().into();
         let of = (caller.user, quick);
-        let cached =
-            || known.lock().get(&of).filter(|it| hash.is_some() && it.0 == caller.revision).map(|it| it.1);
+        let cached = || known.lock().get(&of).filter(|it| it.0 == hash).map(|it| it.1);
         if let Some(is_right) = cached() {
             return Ok(is_right);
         }
@@ -77,6 +76,7 @@ impl Passwords {
             return Ok(is_right);
         }
         let password = password.clone();
+        let verified = hash.clone();
         let is_right = self.beside(move || match &hash {
             Some(hash) => PasswordHash::new(hash).is_ok_and(|hash| {
                 Argon2::default().verify_password(password.expose().as_bytes(), &hash).is_ok()
@@ -90,7 +90,7 @@ impl Passwords {
             if known.len() >= KNOWN_MAX {
                 known.pop_first(); // the user that was made first; it pays once more
             }
-            known.insert(of, (caller.revision, is_right));
+            known.insert(of, (verified, is_right));
         }
         Ok(is_right)
     }
@@ -130,20 +130,21 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn successful_password_check_is_cached_until_the_user_is_modified() {
+    async fn current_and_former_passwords_are_verified_once_for_each_hash() {
         let passwords = Passwords::new(Arc::new(Threads), || [9; 16]);
         let (right, wrong) = (Secret::new("correct horse".into()), Secret::new("correct house".into()));
         let Ok(hash) = passwords.hash(right.clone()).await else { panic!("nobody waits") };
         assert!(hash.starts_with("$argon2id$v=19$m=19456,t=2,p=1$"), "{hash}");
-        let caller = |revision| Caller { user: 7, revision };
-        let is = async |revision, hash: Option<&String>, password| {
-            passwords.is_right(caller(revision), hash.cloned(), password).await.unwrap_or(false)
+        let check = async |revision, hash: &str, password| {
+            passwords.is_right(Caller { user: 7, revision }, Some(hash.into()), password).await
         };
-        assert!(!is(1, Some(&hash), &wrong).await && is(1, Some(&hash), &right).await);
-        // Remembered, whatever the hash is; and not for another revision, nor for nobody.
-        let other = "$argon2id$nonsense".to_owned();
-        assert!(is(1, Some(&other), &right).await && !is(1, Some(&other), &wrong).await);
-        assert!(!is(1, None, &right).await && !is(2, Some(&other), &right).await);
-        assert!(!is(2, Some(&hash), &right).await, "a former password is verified once for each revision");
+        for (hash, is_right) in [(&*hash, true), ("$argon2id$nonsense", false)] {
+            assert_eq!(check(1, hash, &wrong).await, Ok(false));
+            assert_eq!(check(1, hash, &right).await, Ok(is_right));
+            let _all = passwords.waiting.acquire_many(WAITING_MAX as u32).await;
+            assert_eq!(check(2, hash, &right).await, Ok(is_right));
+            assert_eq!(check(2, hash, &wrong).await, Err(Busy));
+        }
+        assert_eq!(passwords.is_right(Caller { user: 7, revision: 3 }, None, &right).await, Ok(false));
     }
 }
