@@ -49,12 +49,21 @@ struct Used {
     borrowed_until: Instant,
     /// Like `until`, for the half of the rate that the others get meanwhile.
     share_until: Instant,
+    /// Likewise for the half that is lent at the lowest price, so that an old debt stops no small borrower.
+    cheap_until: Instant,
 }
 
 impl Used {
     fn new(per_second: u64, now: Instant) -> Self {
         let until = now.checked_sub(BURST).unwrap_or(now);
-        Self { per_second, looked_at: until, until, borrowed_until: until, share_until: until }
+        Self {
+            per_second,
+            looked_at: until,
+            until,
+            borrowed_until: until,
+            share_until: until,
+            cheap_until: until,
+        }
     }
 
     fn cost(&self, amount: u64) -> Duration {
@@ -87,7 +96,12 @@ impl Used {
         self.until = paid_at(self.until, cost, now);
         self.borrowed_until = self.until;
         // It pays for its own amount, at a price that rises until all borrowers together keep the rate.
-        let price = 1 + (debt.as_secs() / PRICE_STEP.as_secs()) as u32;
+        let mut price = 1 + (debt.as_secs() / PRICE_STEP.as_secs()) as u32;
+        let cheap_until = paid_at(self.cheap_until, 2 * cost, now);
+        if cheap_until <= now {
+            self.cheap_until = cheap_until;
+            price = 1;
+        }
         Ok(cost.saturating_mul(price).min(self.until.saturating_duration_since(now)).min(pause_max))
     }
 }
@@ -220,7 +234,7 @@ mod tests {
         let now = Instant::now();
         let mut used = Used::new(100, now);
         assert_eq!((0..9).filter(|_| used.borrow(10_000, now, PAUSE_MAX).is_ok()).count(), 4);
-        assert_eq!(used.borrow(1, now, PAUSE_MAX), Ok(Duration::from_millis(400)));
+        assert_eq!(used.borrow(1, now, PAUSE_MAX), Ok(Duration::from_millis(10)));
     }
 
     #[tokio::test(start_paused = true)]
@@ -232,7 +246,7 @@ mod tests {
             turns.sort_unstable();
             turns[0] += used.borrow(10, turns[0], PAUSE_MAX).expect("it is taken");
         }
-        assert!((9700..=10_000).contains(&(turns[0] - began).as_secs()));
+        assert!((9500..=10_000).contains(&(turns[0] - began).as_secs()));
     }
 
     #[tokio::test(start_paused = true)]

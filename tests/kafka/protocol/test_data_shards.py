@@ -22,6 +22,16 @@ def test_a_topic_may_have_more_partitions_than_its_namespace(start):
     assert values(read_all(cluster.bootstrap, topic, 9)) == [b"last"]
 
 
+def test_a_data_shard_that_is_created_again_gives_out_other_producer_ids(start):
+    def first_id():
+        cluster = start("--kafka-namespace", "apart", size=1)
+        cluster.cli("namespace", "create", "apart", "--partitions", "1", "--timeout", "60s")
+        with Link(cluster.bootstrap) as link:
+            return link.producer()[0]
+
+    assert first_id() != first_id()
+
+
 def data_shard(cluster):
     return cluster.http("GET", "shards")["shards"][1]
 
@@ -145,3 +155,23 @@ def test_a_restore_fences_producers_that_started_after_the_backup(start, tmp_pat
             own.link = link
             assert own.end(True) == Code.INVALID_PRODUCER_EPOCH
         assert Transaction(link, "job", "t").by[0] != later[0].by[0]
+
+
+def test_a_data_node_ends_a_transaction_that_its_coordinator_has_lost(split, tmp_path):
+    def is_decided(node):
+        with Link(node.address) as link:
+            return link.fetch("t", committed=True, partition=1).last_stable_offset == 1
+
+    cluster, data_nodes = split
+    [member] = cluster.nodes
+    member.kill()
+    shutil.copytree(member.data, tmp_path / "earlier")
+    member.start([member])
+    cluster.heal()
+    with Link(member.address) as link:
+        open_in_data_shard(link, data_nodes, "lost")
+    member.kill()
+    shutil.rmtree(member.data)
+    shutil.copytree(tmp_path / "earlier", member.data)
+    member.start([member])
+    until("the abort", lambda: any(map(is_decided, data_nodes)))

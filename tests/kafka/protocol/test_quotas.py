@@ -1,6 +1,7 @@
 """Every stored byte counts against a quota, but finishing and draining need none."""
 
 import os
+import socket
 
 from conformance.harness.common import until
 
@@ -99,6 +100,19 @@ def test_a_rate_quota_throttles_a_producer(tenant):
         assert (stored.error_code, stored.base_offset) == (Code.NONE, offset)
         # The second pause would be longer if the node had not enforced the first.
         assert 1000 <= answer.throttle_time_ms <= 3100
+
+
+def test_a_throttled_producer_that_has_given_up_stores_only_what_needs_no_answer(tenant):
+    tenant.set_quotas(messages_per_second=100)
+    tenant.create("t")
+    link = tenant.connect()
+    link.send_batch("t", batch(*numbers(400)))
+    link.send_batch("t", batch(b"unconfirmed"), acks=0)
+    link.send_batch("t", batch(b"stale"))
+    link.socket.shutdown(socket.SHUT_WR)
+    while link.socket.recv(4096):
+        pass
+    assert records(tenant.link.fetch("t", 400)) == [(400, b"unconfirmed")]
 
 
 def run_into_debt(tenant):

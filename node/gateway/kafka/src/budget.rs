@@ -21,6 +21,8 @@ use crate::limits::{
 const CHANGE_STEPS: usize = 11;
 /// Other tasks get a turn before work of this size.
 const LONG_STEPS: usize = 64;
+/// The memory of a request and its response from which encoding takes long.
+const LARGE_BYTES: usize = 4 << 20;
 
 /// What a request has used.
 #[derive(Default)]
@@ -40,6 +42,12 @@ pub(crate) struct Usage {
     pub(crate) request: Option<(Permit, usize)>,
     /// How long the connection reads nothing afterwards.
     pub(crate) pause: Duration,
+}
+
+impl Usage {
+    fn is_large(&self) -> bool {
+        self.response_bytes + self.request.as_ref().map_or(0, |(_, bytes)| *bytes) > LARGE_BYTES
+    }
 }
 
 fn too_much() -> Fault {
@@ -87,6 +95,16 @@ impl Caller {
         }
         usage.response_bytes = total;
         Ok(())
+    }
+
+    /// Encoding cannot yield, so the large responses of a namespace get only its share of the threads.
+    pub(crate) async fn thread_for_encoding(&self) -> Option<Permit> {
+        if !self.usage.lock().is_large() {
+            return None;
+        }
+        let thread = self.gateway.threads.share(&*self.owner).acquire(1).await;
+        tokio::task::yield_now().await;
+        Some(thread)
     }
 
     /// Takes what is still missing for a response of this size.

@@ -39,6 +39,8 @@ pub(crate) struct Peer {
     pub(crate) host: String,
     pub(crate) share: share::Sessions,
     pub(crate) matches: Mutex<Matches>,
+    /// The client has closed the connection while it was throttled.
+    pub(crate) is_gone: AtomicBool,
 }
 
 /// One request of a connection.

@@ -46,7 +46,7 @@ pub(crate) struct Shared {
     pub(crate) uploads: Budget,
     pub(crate) waiting: Budget,
     pub(crate) responses: Budget,
-    /// The threads that may compress or decompress at once.
+    /// The threads that may compress, decompress or encode a large response at once.
     pub(crate) threads: Budget,
     /// One pattern is matched at a time.
     pub(crate) pattern_turn: tokio::sync::Mutex<()>,

@@ -55,7 +55,13 @@ macro_rules! requests {
             match head.key {
                 $(ApiKey::$key => {
                     let request = decode::<wire::$request>(head.key, head.version, body)?;
-                    Some(Box::pin(async move { head.respond(&$handler(caller, request).await) }))
+                    Some(Box::pin(async move {
+                        let body = $handler(caller, request).await;
+                        let _thread = caller.thread_for_encoding().await;
+                        let response = head.respond(&body);
+                        drop(body);
+                        response
+                    }))
                 })*
                 _ => None,
             }

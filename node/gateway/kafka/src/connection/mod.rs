@@ -4,12 +4,14 @@
 //! all earlier ones are answered, as in Kafka.
 
 pub(crate) mod dispatch;
+mod input;
 mod old_versions;
 mod revocation;
 mod sasl;
 pub(crate) mod scram;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
 use futures::FutureExt as _;
@@ -17,7 +19,7 @@ use futures::future::BoxFuture;
 use kafka_protocol::messages::ApiKey;
 use quorate_budget::Permit;
 use quorate_node::kafka::{Busy, KafkaConnection, Seat};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
@@ -31,6 +33,7 @@ use crate::log::unconfirmed::Unconfirmed;
 use crate::share;
 use crate::transactions::stalls::{self, Announcement};
 use dispatch::{Head, Response};
+use input::Input;
 use sasl::Authentication;
 
 /// A response to come. `None` closes the connection.
@@ -56,7 +59,7 @@ pub(crate) async fn serve(gateway: Arc<Shared>, accepted: KafkaConnection, liste
     let mut connection =
         Connection { gateway, seat, authentication, peer, unconfirmed, announcement, responses };
     let reading = async move {
-        let mut from = BufReader::new(from);
+        let mut from = Input::new(from);
         tokio::select! {
             biased;
             () = revoked => tracing::debug!("closing a Kafka connection: its credentials are no longer valid"),
@@ -96,7 +99,7 @@ impl Connection {
     }
 
     /// Reads and starts one request. `None` ends the connection.
-    async fn next(&mut self, from: &mut (impl AsyncRead + Unpin)) -> Option<()> {
+    async fn next(&mut self, from: &mut Input<impl AsyncRead + Unpin>) -> Option<()> {
         let length = tokio::select! {
             biased;
             () = self.responses.closed() => return None,
@@ -115,7 +118,10 @@ impl Connection {
         drop(caller);
         self.responses.send((response, busy)).await.ok()?;
         if !pause.is_zero() {
-            tokio::time::sleep(pause).await;
+            let budget = self.gateway.waiting.share(self.authentication.owner().unwrap_or_default());
+            if from.pause(pause, &budget).await {
+                self.peer.is_gone.store(true, Ordering::Relaxed);
+            }
         }
         (!self.authentication.has_failed()).then_some(())
     }
@@ -136,6 +142,10 @@ impl Connection {
         }
         if head.key == ApiKey::Produce {
             return produce::start(caller, &self.unconfirmed, head, &body).await;
+        }
+        // Writing the answer would fail, and lose the records without acks that follow.
+        if head.key == ApiKey::Metadata && self.peer.is_gone.load(Ordering::Relaxed) {
+            return Some(std::future::ready(Some(Response::default())).boxed());
         }
         self.drain().await?;
         let response = match is_login {

@@ -137,6 +137,9 @@ async fn search(
                     if time != LATEST_TIME {
                         return Ok(found);
                     }
+                } else if time == LATEST_TIME && found.1 < 0 {
+                    // As in Kafka, for a log without timestamps.
+                    found.1 = offset.cast_signed();
                 }
             }
         }

@@ -1,6 +1,7 @@
 //! Produce. Whatever `acks` says, a batch is confirmed once a majority has synced it.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -41,6 +42,10 @@ pub(crate) async fn start(
     body: &[u8],
 ) -> Option<BoxFuture<'static, Option<Response>>> {
     let request = wire::produce::request(body, caller.version)?;
+    // The client has given up on it, and may have sent newer records on another connection.
+    if request.acks != 0 && caller.peer.is_gone.load(Ordering::Relaxed) {
+        return None;
+    }
     let items: usize = request.topics.iter().map(|(_, batches)| 1 + batches.len()).sum();
     let response_bytes =
         4 * ITEM_BYTES * items + request.topics.iter().map(|(name, _)| 2 * name.len()).sum::<usize>();

@@ -129,8 +129,8 @@ impl Transaction {
         // After a data loss, its producer may be in a transaction of which records or partitions are missing.
         let is_lost = own.exists() && own.state.data_loss_epoch != own.data_loss_epoch;
         if is_lost {
-            // The next epochs may have been given out already. After the last one, the id gets a new producer.
-            own.fence_with(i16::MAX.into(), true).await?;
+            // The next epochs may have been given out. After the last one, the id gets a new producer.
+            own.fence_with(i16::MAX.into(), false).await?;
         } else if own.state.phase() == Phase::Ongoing && (is_late || own.may_lack_records()) {
             own.fence(true).await?;
         }

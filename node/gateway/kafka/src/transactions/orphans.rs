@@ -21,8 +21,10 @@ use crate::gateway::Shared;
 use crate::{cluster, ledger};
 
 const INTERVAL: Duration = Duration::from_secs(5);
-/// A shard is searched this often even if its leader and the catalogue stay the same.
-const SEARCH_AGAIN: Duration = Duration::from_secs(300);
+/// A shard is searched again after this multiple of the last search's duration, within these bounds.
+const PAUSE_FACTOR: u32 = 100;
+const PAUSE_MIN: Duration = Duration::from_secs(10);
+const PAUSE_MAX: Duration = Duration::from_secs(300);
 const REPORTS_PER_CALL: usize = 256;
 const PRODUCERS_MAX: usize = 1 << 20;
 
@@ -43,13 +45,17 @@ pub(crate) async fn keep_resolving(gateway: Arc<Shared>) {
     let mut searched = BTreeMap::new();
     loop {
         sleep(INTERVAL).await;
-        searched.retain(|_, at: &mut Instant| at.elapsed() < SEARCH_AGAIN);
-        // The recovery or restore of another shard changes the catalogue.
+        searched.retain(|_, until| *until > Instant::now());
+        // The recovery or restore of a data shard changes the catalogue.
         let revision = gateway.service.directory().catalogue().revision;
         for (shard, term) in gateway.service.led_shards() {
             let key = (shard, term, revision);
+            let began = Instant::now();
             if !searched.contains_key(&key) && search(&gateway, shard).await.is_ok() {
-                searched.insert(key, Instant::now());
+                searched.insert(
+                    key,
+                    Instant::now() + (PAUSE_FACTOR * began.elapsed()).clamp(PAUSE_MIN, PAUSE_MAX),
+                );
             }
         }
     }
@@ -57,6 +63,9 @@ pub(crate) async fn keep_resolving(gateway: Arc<Shared>) {
 
 async fn search(gateway: &Arc<Shared>, shard: u32) -> Result<(), Fault> {
     let mut names = gateway.service.ledger_namespaces(shard, "").await?;
+    // Every shard lists `default`.
+    let catalogue = gateway.service.directory().catalogue();
+    names.retain(|name| catalogue.shard_of(name) == shard);
     names.sort_by(|one, other| split(one).cmp(&split(other)));
     let mut result = Ok(());
     for partitions in Vec::from_iter(names.chunk_by(|one, other| split(one).0 == split(other).0)) {

@@ -19,6 +19,7 @@ use quorate_node::service::Context;
 use quorate_node::service::access::Need;
 use quorate_node::service::logs::LedgerWrite;
 use quorate_terms::partitions::bind;
+use twox_hash::XxHash3_64;
 
 use super::{Partition, Phase, Transaction, stalls};
 use crate::caller::{self, Caller, permit_key};
@@ -28,6 +29,9 @@ use crate::groups::{self, Committer};
 use crate::ledger;
 use crate::limits::{ID_BYTES_MAX, TRANSACTION_TIMEOUT_MS_MAX};
 use crate::topics::is_name;
+
+/// It keeps producer ids exact in JavaScript.
+const FIRST_PRODUCER_MAX: u64 = 1 << 50;
 
 pub(crate) fn permit(context: &Context, any_of: &[Permission], id: &str) -> Result<(), Fault> {
     if !(1..=ID_BYTES_MAX).contains(&id.len()) {
@@ -97,11 +101,13 @@ impl Transaction {
 /// The versions of a namespace's KV never repeat, also after a restore. Deleting an absent key takes one.
 async fn new_producer(caller: &Caller, context: &Context) -> Result<i64, Fault> {
     let puts = vec![Put { key: ledger::prefix("producer"), delete: true, ..Put::default() }];
-    Ok(caller
-        .service()
-        .write_ledger(context, LedgerWrite { puts, ..LedgerWrite::default() })
-        .await?
-        .cast_signed())
+    let version =
+        caller.service().write_ledger(context, LedgerWrite { puts, ..LedgerWrite::default() }).await?;
+    // A data shard that is created again after a restore repeats its versions, but not its identity.
+    let catalogue = caller.service().directory().catalogue();
+    let identity =
+        catalogue.layout.shard(context.shard()).map_or(0, |shard| XxHash3_64::oneshot(&shard.cluster_id));
+    Ok((version + identity % FIRST_PRODUCER_MAX).cast_signed())
 }
 
 pub(crate) async fn init_producer_id(
