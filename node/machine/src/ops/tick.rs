@@ -23,7 +23,7 @@ use crate::subs::{chunks, expire, following, limits, scan, session_end, status, 
 use crate::tables::key::{Due, Fields};
 use crate::tables::{Key, LaneId, SubId, Table, chunk, key};
 use crate::tx::Tx;
-use crate::versions::JOINS;
+use crate::versions::{self, JOINS};
 use crate::work::{Kind, Step};
 
 pub(crate) fn tick<S: Store>(tx: &mut Tx<'_, S>) -> Done {
@@ -52,11 +52,16 @@ fn pass_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
         }
     }
     scan::go_on(tx)?;
-    if through && !(tx.version >= JOINS && following::is_ending(tx)?) {
+    if through && !awaits_consumers(tx)? {
         // What stands under a former number is still asked for by those who have not followed.
         garbage::sweep(tx)?;
     }
     Ok(Reply::Done)
+}
+
+/// The active version counts too, because entries of the former one may follow a raise.
+fn awaits_consumers<S: Store>(tx: &Tx<'_, S>) -> Result<bool, StoreError> {
+    Ok(following::is_ending(tx)? && tx.version.max(versions::active(tx.rows.uncounted())?) >= JOINS)
 }
 
 /// What was carried out of a deadline.

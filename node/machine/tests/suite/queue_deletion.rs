@@ -136,9 +136,9 @@ fn message_bodies_are_stored_without_copying_the_log_entry() {
 
 #[test]
 fn expired_queue_keeps_its_leases_until_its_consumers_have_ended() {
-    for (version, keeps) in [(6, false), (7, true)] {
+    for (version, active, keeps) in [(6, 6, false), (6, 7, true), (7, 7, true)] {
         let mut world = World { version: Some(version), ..World::new() };
-        world.one(RaiseVersion { to: version }.into()).expect("it is known");
+        world.one(RaiseVersion { to: active }.into()).expect("it is known");
         let create = CreateQueue { name: "jobs".into(), ..CreateQueue::default() };
         let options = QueueOptions { expires_ms: 100, ..QueueOptions::default() };
         world.one(DeclareQueue { create, options, replace: false }.into()).expect("the name is free");
