@@ -15,6 +15,7 @@ mod admit;
 mod authenticate;
 mod backup;
 mod backup_cut;
+mod blocking;
 pub mod cluster;
 pub mod connections;
 pub mod consume;

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use twox_hash::XxHash3_128;
 
 use crate::caller::Caller;
+use crate::connection::dispatch::Response;
 use crate::fault::Fault;
 use crate::limits::{
     ITEM_BYTES, REQUEST_STEPS_MAX, REQUEST_TIME_MAX, RESPONSE_BYTES_MAX, SMALL_BYTES_MAX, THROTTLE_MAX,
@@ -97,14 +98,16 @@ impl Caller {
         Ok(())
     }
 
-    /// Encoding cannot yield, so the large responses of a namespace get only its share of the threads.
-    pub(crate) async fn thread_for_encoding(&self) -> Option<Permit> {
+    /// Encoding cannot yield, so a large response gets a thread of its own.
+    pub(crate) async fn encode(
+        &self,
+        work: Box<dyn FnOnce() -> Option<Response> + Send>,
+    ) -> Option<Response> {
         if !self.usage.lock().is_large() {
-            return None;
+            return work();
         }
-        let thread = self.gateway.threads.share(&*self.owner).acquire(1).await;
-        tokio::task::yield_now().await;
-        Some(thread)
+        let _thread = self.gateway.threads.share(&*self.owner).acquire(1).await;
+        self.service().run_blocking(work).await?
     }
 
     /// Takes what is still missing for a response of this size.

@@ -10,9 +10,10 @@ use parking_lot::Mutex;
 use quorate_machine::command::Caller;
 use quorate_storage::disk::DiskRunner;
 use sha2::{Digest as _, Sha256};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::Semaphore;
 
 use super::credentials::Secret;
+use crate::service::blocking;
 
 /// Memory of one look, in KiB.
 const MEMORY_KIB: u32 = 19 * 1024;
@@ -77,7 +78,7 @@ impl Passwords {
         }
         let password = password.clone();
         let verified = hash.clone();
-        let is_right = self.beside(move || match &hash {
+        let is_right = blocking::run(self.runner(), "quorate-password", move || match &hash {
             Some(hash) => PasswordHash::new(hash).is_ok_and(|hash| {
                 Argon2::default().verify_password(password.expose().as_bytes(), &hash).is_ok()
             }),
@@ -103,16 +104,15 @@ impl Passwords {
         let _waits = self.waiting.try_acquire().map_err(|_| Busy)?;
         let _look = self.looks.acquire().await.map_err(|_| Busy)?;
         let salt = (self.draw)();
-        self.beside(move || hashed(&password, salt)).await.flatten().ok_or(Busy)
+        blocking::run(self.runner(), "quorate-password", move || hashed(&password, salt))
+            .await
+            .flatten()
+            .ok_or(Busy)
     }
 
-    /// Does something that takes long beside everything else.
-    async fn beside<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-        let (tell, told) = oneshot::channel();
-        let running = self.runner.run("quorate-password", Box::pin(async move { drop(tell.send(work())) }));
-        let done = told.await.ok();
-        running.join().await;
-        done
+    /// The threads that it uses.
+    pub(in crate::service) fn runner(&self) -> &dyn DiskRunner {
+        &*self.runner
     }
 }
 

@@ -57,10 +57,7 @@ macro_rules! requests {
                     let request = decode::<wire::$request>(head.key, head.version, body)?;
                     Some(Box::pin(async move {
                         let body = $handler(caller, request).await;
-                        let _thread = caller.thread_for_encoding().await;
-                        let response = head.respond(&body);
-                        drop(body);
-                        response
+                        caller.encode(Box::new(move || head.respond(&body))).await
                     }))
                 })*
                 _ => None,

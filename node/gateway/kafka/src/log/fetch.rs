@@ -22,8 +22,11 @@ use crate::topics::settings::Configs;
 use crate::wire::encode::{Writer, messages};
 use crate::wire::{message_sets, topic_name};
 
-/// A fetch that has too little so far reads again after this time, which doubles up to the next.
+/// A fetch that has too little so far reads again after this time, which doubles up to [`POLL_INTERVAL`].
 const REREAD_AFTER: Duration = Duration::from_millis(10);
+
+/// It also waits this multiple of the time that its last read took.
+const REREAD_FACTOR: u32 = 10;
 
 /// How often a fetch reads that got no watch, or no memory to wait.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -86,8 +89,11 @@ pub(crate) async fn fetch(caller: &Caller, mut request: FetchRequest) -> FetchRe
         let changes = Vec::from_iter(
             sources.iter().flatten().flat_map(|(_, watch)| watch).map(|it| Box::pin(it.changed())),
         );
+        let mut read_time = Duration::ZERO;
         let read = || {
+            let began = Instant::now();
             let (response, bytes, has_failed) = read_all(caller, &request, &sources);
+            read_time = began.elapsed();
             // The response is copied once more when it is encoded.
             ((response, bytes, has_failed), 2 * bytes + ITEM_BYTES * (sources.len() + request.topics.len()))
         };
@@ -104,7 +110,7 @@ pub(crate) async fn fetch(caller: &Caller, mut request: FetchRequest) -> FetchRe
             continue;
         }
         if bytes > 0 {
-            sleep_until(deadline.min(Instant::now() + reread_after)).await;
+            sleep_until(deadline.min(Instant::now() + reread_after.max(REREAD_FACTOR * read_time))).await;
             reread_after = POLL_INTERVAL.min(2 * reread_after);
         }
         let deposed =

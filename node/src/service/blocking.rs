@@ -1,0 +1,28 @@
+//! Runs long work that cannot yield on a thread of its own.
+
+use quorate_storage::disk::DiskRunner;
+use tokio::sync::oneshot;
+
+use super::Service;
+
+pub(super) async fn run<T: Send + 'static>(
+    runner: &dyn DiskRunner,
+    name: &'static str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    let (send, receive) = oneshot::channel();
+    let running = runner.run(name, Box::pin(async move { drop(send.send(work())) }));
+    let result = receive.await.ok();
+    running.join().await;
+    result
+}
+
+impl Service {
+    /// Starts a thread for the work, so the caller has to limit how many run. `None` if the thread fails.
+    pub async fn run_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        run(self.0.proofs.passwords.runner(), "quorate-work", work).await
+    }
+}
