@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_raft::{HAND_OVER_TIMEOUT, LAG_ENTRIES_MAX, Member, Membership, ask_to_drain};
+use quorate_raft::{HAND_OVER_TIMEOUT, LAG_ENTRIES_MAX, Member, Membership, Replica, ask_to_drain};
+use tokio::time::{Instant, sleep};
 
 use super::access::Need;
 use super::error::{LeadError, Unfit};
@@ -10,6 +11,7 @@ use super::{Context, Service};
 
 /// A member that is to let others lead answers when another one does, or when it has waited long enough.
 const DRAIN_TIMEOUT: Duration = HAND_OVER_TIMEOUT.saturating_add(Duration::from_secs(1));
+const REPORT_POLL: Duration = Duration::from_millis(20);
 
 impl Service {
     /// The error for a name that no member of the context's shard has.
@@ -53,17 +55,14 @@ impl Service {
         if !membership.is_voter(*id) {
             return Err(Unfit::new(&peer.name, "is not a voter yet: it is still catching up").into());
         }
-        let follower = shard.replica.followers().into_iter().find(|follower| follower.id == *id);
-        let unfit = match follower.map(|follower| (follower.report, follower.lag_entries)) {
-            Some((None, _)) | None => Some("is unreachable"),
-            Some((Some(report), _)) if report.drained => {
-                Some("is drained and would give up leadership immediately")
+        // A new leader may not have heard from its followers yet.
+        let deadline = Instant::now() + HAND_OVER_TIMEOUT;
+        while let Some(why) = why_unfit(&shard.replica, *id) {
+            shard.check_leader()?;
+            if Instant::now() >= deadline {
+                return Err(Unfit::new(&peer.name, why).into());
             }
-            Some((_, lag_entries)) if lag_entries > LAG_ENTRIES_MAX => Some("has not caught up"),
-            Some(_) => None,
-        };
-        if let Some(why) = unfit {
-            return Err(Unfit::new(&peer.name, why).into());
+            sleep(REPORT_POLL).await;
         }
         tracing::info!(to = peer.name, "transferring leadership on request");
         shard.replica.hand_over_to(*id, HAND_OVER_TIMEOUT).await;
@@ -93,6 +92,19 @@ impl Service {
         let to = (*id, peer.peer_addr.as_str());
         let told = ask_to_drain(&self.0.transport, me, to, drained, DRAIN_TIMEOUT).await;
         told.map_err(|why| Unfit::new(name, &format!("did not confirm the request: {why}")).into())
+    }
+}
+
+/// Why a voter cannot take over from this leader now.
+fn why_unfit(leader: &Replica, id: u64) -> Option<&'static str> {
+    let follower = leader.followers().into_iter().find(|follower| follower.id == id);
+    match follower.map(|follower| (follower.report, follower.lag_entries)) {
+        Some((None, _)) | None => Some("is unreachable"),
+        Some((Some(report), _)) if report.drained => {
+            Some("is drained and would give up leadership immediately")
+        }
+        Some((_, lag_entries)) if lag_entries > LAG_ENTRIES_MAX => Some("has not caught up"),
+        Some(_) => None,
     }
 }
 
