@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::view::{View, ensure, failed, scan};
 use crate::store::Read;
-use crate::subs::retain::{is_beyond, too_old_ms};
-use crate::tables::chunk::Chunk;
+use crate::subs::retain::{is_beyond, listed, too_old_ms};
+use crate::tables::chunk::{self, Chunk};
 use crate::tables::row::{self, Queue};
 use crate::tables::{QueueId, Table, key};
 
@@ -95,6 +95,13 @@ fn latest(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Re
         let (_, first) = found
             .ok_or_else(|| format!("{id:?}: message {position} is wrongly indexed as its key's latest"))?;
         *counts.entry(*first).or_default() += 1;
+    }
+    for (key, list) in scan(store, &key::garbage_chunks(id))? {
+        for position in listed(&list).filter(|_| key::queue_of_superseded(&key).is_some()) {
+            if let Some(chunk) = chunk::at(store, id, position).map_err(failed)? {
+                *counts.entry(chunk.first).or_default() += 1;
+            }
+        }
     }
     let mut known = BTreeMap::new();
     for (key, _) in scan(store, &key::of_queue(Table::LatestIn, id))? {

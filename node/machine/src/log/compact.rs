@@ -2,7 +2,8 @@
 //!
 //! One cursor indexes keys, and marks the message that each replaces as removed. A second one follows it and
 //! marks tombstones. A chunk of which half is marked is replaced by the stretches that remain, at their
-//! positions. Compaction waits for open transactions and for every subscription.
+//! positions. Compaction waits for open transactions, and for every subscription to reach a message. One that
+//! a subscription still holds, for example as parked, is only marked, and keeps its chunk.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,7 @@ use crate::tables::chunk::{self, Chunk, Columns};
 use crate::tables::hash::hash_of;
 use crate::tables::key::{Fields, LogRow};
 use crate::tables::row::{self, LogChunk};
-use crate::tables::{Key, QueueId, key};
+use crate::tables::{Key, QueueId, SubId, key};
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
@@ -78,7 +79,7 @@ fn index<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, settings: Compaction) -> Res
     if due_ms > tx.now_ms {
         return Ok(Progress::WaitsUntil(due_ms));
     }
-    if chunks::is_needed(tx, id, &chunk)? {
+    if awaits_subscription(tx, id, &chunk)? {
         return Ok(Progress::WaitsUntil(tx.now_ms.saturating_add(BLOCKED_RETRY_MS)));
     }
     let Hidden { mut info, is_aborted, .. } = Hidden::of(&tx.rows, id, true, &chunk)?;
@@ -115,6 +116,32 @@ fn index<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, settings: Compaction) -> Res
         sweep::after_publish(tx, id, &[])?;
     }
     Ok(Progress::Made)
+}
+
+fn awaits_subscription<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -> Result<bool, StoreError> {
+    if tx.version < JOINS {
+        return chunks::is_needed(tx, id, chunk);
+    }
+    for sub in tx.queue(id)?.subs.clone() {
+        if tx.sub(SubId { queue: id, sub })?.cursor < chunk.end() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Rewrites a chunk that was skipped, once no subscription needs it.
+pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -> Result<(), StoreError> {
+    let is_indexed = tx.version >= JOINS && tx.queue(id)?.log.is_some_and(|log| chunk.first < log.indexed_to);
+    if is_indexed && is_sparse(chunk, &info(&tx.rows, id, chunk)?) && !chunks::is_needed(tx, id, chunk)? {
+        tx.rows.put(&key::log_row(id, LogRow::Sparse, chunk.first), Bytes::new())?;
+        wake(tx, id, tx.now_ms)?;
+    }
+    Ok(())
+}
+
+fn is_sparse(chunk: &Chunk, info: &LogChunk) -> bool {
+    2 * info.removed_count() >= chunk.count()
 }
 
 /// Replaced records must not use up the byte quota.
@@ -192,7 +219,7 @@ fn remove<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, positions: &[u64]) -> Resul
         positions.into_iter().for_each(|position| info.remove(position - first));
         size::add(tx.queue(id)?, &chunk, &info);
         tx.put_message(&key::log_row(id, LogRow::Chunk, first), &info)?;
-        if 2 * info.removed_count() >= chunk.count() {
+        if is_sparse(&chunk, &info) {
             tx.rows.put(&key::log_row(id, LogRow::Sparse, first), Bytes::new())?;
         }
     }
@@ -227,7 +254,13 @@ fn rewrite<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, _: Compaction) -> Result<P
     let is_empty = info.removed_count() == chunk.count();
     // Dead letters refer to their original's body.
     let is_referenced = !tx.unsent.is_empty() || tx.has_unsent()? || tx.queue(id)?.pending > 0;
-    if chunks::is_needed(tx, id, &chunk)? || is_referenced && !is_empty {
+    let is_needed = chunks::is_needed(tx, id, &chunk)?;
+    if is_needed && tx.version >= JOINS && !awaits_subscription(tx, id, &chunk)? {
+        // It must not delay the others; see `resume`.
+        tx.rows.delete(&Key::read(&place)?)?;
+        return Ok(Progress::Made);
+    }
+    if is_needed || is_referenced && !is_empty {
         return Ok(Progress::WaitsUntil(tx.now_ms.saturating_add(BLOCKED_RETRY_MS)));
     }
     tx.rows.delete(&Key::read(&place)?)?;

@@ -5,9 +5,9 @@ use bytes::Bytes;
 use crate::ids;
 use crate::limits::{RETAIN_ROWS_MIN, SWEEP_ROWS_MIN};
 use crate::store::{Read, Store, StoreError};
-use crate::subs::chunks::{delete, forget_with, unneeded};
+use crate::subs::chunks::{collect, forget_with};
 use crate::subs::runs::{self, Run};
-use crate::subs::{status, sweep, trace};
+use crate::subs::{retain, status, sweep, trace};
 use crate::tables::chunk::{self, Chunk};
 use crate::tables::key::Fields;
 use crate::tables::{Key, QueueId, SubId, Table, key};
@@ -59,6 +59,14 @@ pub(super) fn sweep<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
             match left.is_empty() {
                 true => tx.rows.remove(&garbage, &progress)?,
                 false => tx.rows.replace(&garbage, Some(&progress), left)?,
+            }
+            continue;
+        }
+        if let Some(queue) = key::queue_of_superseded(&row) {
+            tx.rows.remove(&garbage, &progress)?;
+            if tx.find_queue(queue)?.is_some() {
+                let stored = retain::uncount_superseded(tx, queue, &progress)?;
+                sweep::after_publish(tx, queue, &stored)?;
             }
             continue;
         }
@@ -193,10 +201,8 @@ fn sweep_chunk<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, first: u64) -> Resu
     if tx.find_queue(queue)?.is_none() {
         return Ok(()); // it was deleted: everything goes
     }
-    if let Some(chunk) = chunk::at(&tx.rows, queue, first)?
-        && unneeded(tx, queue, &chunk)?
-    {
-        delete(tx, queue, &chunk)?;
+    if let Some(chunk) = chunk::at(&tx.rows, queue, first)? {
+        collect(tx, queue, &chunk)?;
     }
     Ok(())
 }
@@ -216,9 +222,7 @@ fn sweep_chunks<S: Store>(
         let from = at.as_ref().unwrap_or(&all);
         let Some((row, value)) = tx.rows.first(from, &all.end())? else { return Ok(true) };
         let chunk = Chunk::decode(&row, value)?;
-        if unneeded(tx, id, &chunk)? {
-            delete(tx, id, &chunk)?;
-        }
+        collect(tx, id, &chunk)?;
         *at = Some(Key::read(&row)?.next());
     }
     Ok(false)

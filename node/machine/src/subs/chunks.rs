@@ -4,12 +4,18 @@
 use bytes::Bytes;
 
 use super::{forward, ready_limit, retain, runs};
+use crate::limits::ENTRY_ROWS;
+use crate::log::compact;
 use crate::message::EXPIRES;
 use crate::store::{Read, Store, StoreError};
 use crate::tables::chunk::{self, Chunk};
 use crate::tables::{QueueId, SubId, key};
 use crate::tx::Tx;
+use crate::versions::JOINS;
 use crate::{ids, shared};
+
+/// An entry that has touched this many rows has ticks check the whole queue, instead of marking each chunk.
+const MARKING_ROWS_MAX: u64 = 3 * ENTRY_ROWS;
 
 /// Deletes those of the chunks of `from..to` that nobody needs any more; what the entry has no room to look
 /// at is left to ticks.
@@ -25,14 +31,22 @@ pub(crate) fn release<S: Store>(
         let Some(chunk) = chunk::at_or_after(&tx.rows, queue, at)?.filter(|chunk| chunk.first < to) else {
             break;
         };
+        if tx.version >= JOINS && tx.rows.touched() >= MARKING_ROWS_MAX {
+            return tx.rows.put(&key::garbage_chunks(queue), Bytes::new());
+        }
         if tx.is_full() {
             tx.rows.put(&key::garbage_chunk(queue, chunk.first), Bytes::new())?;
-        } else if unneeded(tx, queue, &chunk)? {
-            delete(tx, queue, &chunk)?;
+        } else {
+            collect(tx, queue, &chunk)?;
         }
         at = chunk.end();
     }
     Ok(())
+}
+
+/// Deletes or compacts a chunk that a subscription may have finished.
+pub(crate) fn collect<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: &Chunk) -> Result<(), StoreError> {
+    if unneeded(tx, queue, chunk)? { delete(tx, queue, chunk) } else { compact::resume(tx, queue, chunk) }
 }
 
 /// Whether every subscription is done with every message of the chunk, and no bound of what the queue retains

@@ -15,6 +15,11 @@ use crate::tables::chunk::{self, Chunk};
 use crate::tables::row::{self, LogChunk, Queue};
 use crate::tables::{QueueId, key};
 use crate::tx::Tx;
+use crate::versions::JOINS;
+
+/// Each superseded message may be in a chunk of its own, so a large entry leaves any further ones to ticks.
+const UNCOUNTED_AT_ONCE: usize = 256;
+const LARGE_CHUNK: u64 = 2048;
 
 /// Whether a chunk is within the bounds, as far as they were carried out. Reads nothing for a queue that has
 /// none.
@@ -52,7 +57,7 @@ pub(crate) fn too_old_ms(queue: &Queue, chunk: &Chunk, info: Option<&LogChunk>) 
 }
 
 /// Notes that the messages of a new chunk are the latest of their keys. Returns the positions that are not
-/// that any more, ascending.
+/// that any more, ascending, except for those that it leaves to ticks.
 pub(crate) fn note_latest<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -61,16 +66,22 @@ pub(crate) fn note_latest<S: Store>(
     let (mut superseded, mut latest) = (Vec::new(), 0);
     // How many messages of other chunks are not the latest any more, by the first positions.
     let mut former: BTreeMap<u64, i32> = BTreeMap::new();
+    let defers = tx.version >= JOINS && (tx.is_full() || chunk.count() > LARGE_CHUNK);
+    let mut deferred = Vec::new();
     for position in chunk.first..chunk.end() {
         let Some(hash) = chunk.key_hash(position) else { return Ok(superseded) };
         let key = key::latest(queue, hash);
         let old = row::get_u64(&tx.rows, &key)?;
         let value = old.map(row::of_u64);
         tx.rows.replace(&key, value.as_deref(), row::of_u64(position))?;
-        superseded.extend(old);
         match old {
-            Some(old) if old >= chunk.first => {}
+            Some(old) if old >= chunk.first => superseded.push(old),
+            Some(old) if defers && superseded.len() >= UNCOUNTED_AT_ONCE => {
+                deferred.push(old);
+                latest += 1;
+            }
             Some(old) => {
+                superseded.push(old);
                 *former.entry(chunk::holding(&tx.rows, queue, old)?.first).or_insert(0) -= 1;
                 latest += 1;
             }
@@ -81,8 +92,36 @@ pub(crate) fn note_latest<S: Store>(
         count_latest(tx, queue, first, fewer)?;
     }
     count_latest(tx, queue, chunk.first, latest)?;
+    deferred.sort_unstable();
+    for part in deferred.chunks(UNCOUNTED_AT_ONCE) {
+        let list = part.iter().flat_map(|position| position.to_be_bytes()).collect();
+        tx.rows.insert(&key::garbage_superseded(queue, part[0]), list)?;
+    }
     superseded.sort_unstable();
     Ok(superseded)
+}
+
+/// The positions in the value of a [`key::garbage_superseded`].
+pub(crate) fn listed(list: &[u8]) -> impl Iterator<Item = u64> {
+    list.as_chunks().0.iter().copied().map(u64::from_be_bytes)
+}
+
+/// Finishes what [`note_latest`] has deferred. Returns the positions that are still stored.
+pub(crate) fn uncount_superseded<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    list: &[u8],
+) -> Result<Vec<u64>, StoreError> {
+    let mut stored = Vec::new();
+    let mut positions = listed(list).peekable();
+    while let Some(position) = positions.next() {
+        let Some(chunk) = chunk::at(&tx.rows, queue, position)? else { continue };
+        let before = stored.len();
+        stored.push(position);
+        stored.extend(std::iter::from_fn(|| positions.next_if(|next| *next < chunk.end())));
+        count_latest(tx, queue, chunk.first, -((stored.len() - before) as i32))?;
+    }
+    Ok(stored)
 }
 
 fn count_latest<S: Store>(

@@ -14,6 +14,10 @@ use crate::tables::chunk::{self, Chunk};
 use crate::tables::key::Fields;
 use crate::tables::{Key, QueueId, SubId, key};
 use crate::tx::Tx;
+use crate::versions::JOINS;
+
+/// How many messages a sweep looks up in the key index at a time.
+const LOOKUP_MESSAGES: u64 = 128;
 
 /// After a publish, which superseded messages: what is not retained any more because of it leaves. Nothing
 /// leaves for its age: that is for ticks.
@@ -48,7 +52,8 @@ fn let_go_of_superseded<S: Store>(
     if !tx.queue(queue)?.settings.retain.until_done
         && let Some(left) = drop_superseded(tx, queue, superseded, until)?
     {
-        return Ok(Some(left));
+        // The batches of earlier messages that were already finished still have to go.
+        return Ok(Some(if tx.version >= JOINS { superseded[0] } else { left }));
     }
     let mut at = 0;
     for position in superseded.iter().copied() {
@@ -214,9 +219,11 @@ pub(crate) fn sweep<S: Store>(
         } else if !retain.latest_per_key {
             return Ok(true); // and so is everything after it
         } else if !retain.until_done {
-            let stretch = (from.max(chunk.first), chunk.end());
-            let superseded = retain::superseded(&tx.rows, queue, &chunk, stretch)?;
-            left = drop_superseded(tx, queue, &superseded, until)?;
+            // Looking through a whole chunk could use up every tick before it drops anything.
+            let from = from.max(chunk.first);
+            let to = if tx.version >= JOINS { chunk.end().min(from + LOOKUP_MESSAGES) } else { chunk.end() };
+            let superseded = retain::superseded(&tx.rows, queue, &chunk, (from, to))?;
+            left = drop_superseded(tx, queue, &superseded, until)?.or(Some(to));
         }
         *at = Some(left.map_or(next, |left| key::chunk(queue, left)));
     }

@@ -20,7 +20,7 @@ use quorate_machine::message::{Message, attributes};
 
 /// The most that an entry has: what it may do before it leaves the rest, and the longest batch that it had
 /// begun to delete.
-const ROWS_MAX: u64 = 30_000;
+pub const ROWS_MAX: u64 = 30_000;
 /// The most that a command has that is no tick.
 const COMMAND_ROWS: u64 = 17_000;
 const SUBS: usize = 8;

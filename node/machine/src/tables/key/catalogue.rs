@@ -75,6 +75,17 @@ pub(crate) fn all_garbage_ids(id: QueueId) -> Key {
     Key::table(Table::Garbage).u8(13).queue(id)
 }
 
+/// Superseded messages that their chunks still count as latest.
+pub(crate) fn garbage_superseded(id: QueueId, first_position: u64) -> Key {
+    super::garbage_chunks(id).u64(first_position)
+}
+
+/// The queue, if a key is a [`garbage_superseded`].
+pub(crate) fn queue_of_superseded(key: &[u8]) -> Option<QueueId> {
+    let mut fields = super::Fields::of(key.get(..22).filter(|key| key[1] == 4)?);
+    fields.u64().and_then(|_| fields.queue()).ok()
+}
+
 /// A trace that may have less from now on.
 pub(crate) fn garbage_trace(id: QueueId) -> Key {
     Key::table(Table::Garbage).u8(12).queue(id)

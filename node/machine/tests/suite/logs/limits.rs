@@ -1,16 +1,20 @@
 //! What counts towards a log's retention, its compaction and its namespace's quota.
 
 use quorate_machine::command::{
-    Batch, CreateQueue, DeleteQueue, OnFull, PutNamespace, QueueSettings, Quotas, Retain,
+    Batch, CreateQueue, DeleteQueue, DeleteSub, OnFull, Order, Outcome, PutNamespace, QueueSettings, Quotas,
+    Retain, Settings,
 };
 use quorate_machine::limits::{
-    APPEND_INDEXED_MESSAGES_MAX, APPENDER_BYTES, APPENDER_TTL_MS, APPENDERS_RESERVE_BYTES, ENTRY_ROWS,
-    KV_RESERVE_BYTES, RETAIN_RECHECK_MS, SPARED_NEAR_QUOTA_MS,
+    APPEND_INDEXED_MESSAGES_MAX, APPENDER_BYTES, APPENDER_TTL_MS, APPENDERS_RESERVE_BYTES, KV_RESERVE_BYTES,
+    RETAIN_RECHECK_MS, SPARED_NEAR_QUOTA_MS,
 };
 use quorate_machine::reply::Refusal;
+use quorate_machine::tables::Table;
 use quorate_machine::versions::OUTBOXES;
 
 use super::*;
+use crate::bounded_ops::ROWS_MAX;
+use crate::common::attach;
 
 const SEGMENT_MS: u64 = 10 * LAG_MS;
 
@@ -20,6 +24,10 @@ fn large(key: &str) -> [Record; 1] {
 
 fn offsets(world: &World) -> Vec<u64> {
     world.records(true).into_iter().map(|it| it.0).collect()
+}
+
+fn chunks(world: &World) -> usize {
+    world.store.rows().filter(|(key, _)| key[0] == Table::Chunk as u8).count()
 }
 
 fn with_segment(bytes: u64, retention_bytes: u64) -> LogSettings {
@@ -130,7 +138,7 @@ fn coordinators_have_a_bounded_reserve_and_can_always_finish() {
 }
 
 #[test]
-fn largest_batch_for_an_indexed_queue_touches_a_few_rows_per_record() {
+fn largest_batch_for_an_indexed_queue_stays_within_the_bound_of_every_entry() {
     let count = APPEND_INDEXED_MESSAGES_MAX as u64;
     let retain = Retain { latest_per_key: true, ..Retain::default() };
     for queue in [
@@ -145,7 +153,13 @@ fn largest_batch_for_an_indexed_queue_touches_a_few_rows_per_record() {
         // Each record then replaces a chunk of its own.
         (0..count).for_each(|key| drop(world.ok(batch(key..key + 1))));
         world.ok(batch(0..count));
-        assert!(world.rows() <= 5 * count + ENTRY_ROWS, "{} rows with {queue:?}", world.rows());
+        assert!(world.rows() <= ROWS_MAX, "{} rows with {queue:?}", world.rows());
+        while world.is_due() {
+            world.ok(Tick {});
+            assert!(world.rows() <= ROWS_MAX, "{} rows in a tick with {queue:?}", world.rows());
+        }
+        quorate_machine::check::check(&world.store).unwrap();
+        assert_eq!(offsets(&world).len() as u64, count);
         assert!(world.one(batch(0..count + 1).into()).is_err());
     }
 }
@@ -197,5 +211,72 @@ fn last_aborted_batch_stays_until_a_record_follows() {
         world.pass(LAG_MS);
         assert_eq!(world.records(false)[0].0, first);
         world.append(&large("b"), None);
+    }
+}
+
+fn with_latest_per_key() -> World {
+    let mut world = World::new();
+    let retain = Retain { latest_per_key: true, ..Retain::default() };
+    let queue = QueueSettings { retain, ..QueueSettings::default() };
+    world.ok(CreateQueue { name: LOG.into(), queue, ..CreateQueue::default() });
+    world
+}
+
+#[test]
+fn sweep_deletes_the_chunk_of_a_superseded_message_that_was_already_acknowledged() {
+    let mut world = World { unchecked: true, ..with_latest_per_key() };
+    let records = Vec::from_iter((0..2000).map(|key| record(&key.to_string(), "v")));
+    records.chunks(1).for_each(|one| drop(world.ok(append(one, None))));
+    world.ok(attach(LOG, 1, 1));
+    world.settle_one(world.got()[0], Outcome::Ack);
+    world.append(&records, None);
+    world.pass(0);
+    assert_eq!(chunks(&world), 1);
+}
+
+#[test]
+fn sweep_gets_through_a_chunk_that_is_larger_than_a_tick() {
+    let mut world = with_latest_per_key();
+    world.append(&vec![record("k", "v"); 10_000], None);
+    (0..30).for_each(|_| drop(world.ok(Tick {})));
+    assert!(!world.is_due());
+    assert_eq!(chunks(&world), 1);
+}
+
+#[test]
+fn large_batches_supersede_each_other_before_a_tick_has_run() {
+    let mut world = with_latest_per_key();
+    for count in [5001, 5000, 5000] {
+        world.append(&Vec::from_iter((0..count).map(|key| record(&key.to_string(), "v"))), None);
+    }
+    world.pass(0);
+    assert_eq!(chunks(&world), 3, "a batch has two chunks, and the first keeps one for its last key");
+}
+
+#[test]
+fn unfinished_record_keeps_only_its_own_batch_from_compaction() {
+    for is_parked in [true, false] {
+        let mut world = World::with_log(compacted());
+        let settings = Settings { order: Order::None.into(), ..Settings::default() };
+        world.ok(CreateSub { settings, ..subscribe("default") });
+        (0..4).for_each(|_| drop(world.ok(append(&large("a"), None))));
+        world.ok(attach(LOG, 1, 4));
+        let got = world.got();
+        if is_parked {
+            world.settle_one(got[0], Outcome::Park);
+        }
+        got[1..].iter().for_each(|one| world.settle_one(*one, Outcome::Ack));
+        world.pass(LAG_MS);
+        assert_eq!((offsets(&world), chunks(&world)), (vec![3], 2));
+        let (held, _) = read::peek(&world.store, "", LOG, "", 0, 9, None).expect("it exists");
+        assert!(held.into_iter().map(|it| decode(it.message)).eq(large("a")));
+
+        if is_parked {
+            world.ok(DeleteSub { queue: LOG.into(), name: "default".into(), ..DeleteSub::default() });
+        } else {
+            world.settle_one(got[0], Outcome::Ack);
+        }
+        world.pass(0);
+        assert_eq!(chunks(&world), 1);
     }
 }
