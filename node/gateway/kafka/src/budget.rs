@@ -106,6 +106,7 @@ impl Caller {
         if !self.usage.lock().is_large() {
             return work();
         }
+        self.park();
         let _thread = self.gateway.threads.share(&*self.owner).acquire(1).await;
         self.service().run_blocking(work).await?
     }

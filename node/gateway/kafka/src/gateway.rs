@@ -12,7 +12,7 @@ use crate::cluster::brokers::{self, Brokers};
 use crate::limits::{REQUEST_BUDGET_BYTES, RESPONSE_BUDGET_BYTES, UPLOAD_BUDGET_BYTES, WAITING_BUDGET_BYTES};
 use crate::{connection, groups, topics, transactions};
 
-const PATTERN_PLACES: usize = 8;
+const PATTERN_THREADS: usize = 2;
 
 /// The gateway's settings.
 #[derive(Clone, Debug)]
@@ -48,10 +48,8 @@ pub(crate) struct Shared {
     pub(crate) responses: Budget,
     /// The threads that may compress, decompress or encode a large response at once.
     pub(crate) threads: Budget,
-    /// One pattern is matched at a time.
-    pub(crate) pattern_turn: tokio::sync::Mutex<()>,
-    /// The places in the queue for that, so that no namespace has them all.
-    pub(crate) pattern_places: Budget,
+    /// The threads that may compile or match a large pattern at once.
+    pub(crate) pattern_threads: Budget,
     pub(crate) withheld: topics::withheld::Withheld,
     pub(crate) brokers: Brokers,
     pub(crate) topics: topics::Known,
@@ -77,8 +75,7 @@ impl Gateway {
             waiting: Budget::new(WAITING_BUDGET_BYTES),
             responses: Budget::new(RESPONSE_BUDGET_BYTES),
             threads: Budget::new(tokio::runtime::Handle::current().metrics().num_workers().max(2)),
-            pattern_turn: Default::default(),
-            pattern_places: Budget::new(PATTERN_PLACES),
+            pattern_threads: Budget::new(PATTERN_THREADS),
             withheld: Default::default(),
             brokers: brokers::Brokers::default(),
             topics: topics::Known::default(),

@@ -1,13 +1,11 @@
 //! Finds the topics that a member subscribes to. A connection tries its pattern only once on each name.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use kafka_protocol::ResponseError as Code;
 use quorate_machine::command::Permission;
 use quorate_node::service::Context;
 use regex_lite::{Regex, RegexBuilder};
-use tokio::time::{Instant, sleep};
 use twox_hash::XxHash3_128;
 
 use crate::caller::{Caller, permit};
@@ -19,7 +17,8 @@ use crate::topics::{self, is_name};
 /// steps that it takes for [`NAME_BYTES_PER_STEP`].
 const SIZES: [(usize, usize); 3] = [(4 << 10, 1), (64 << 10, 16), (1 << 20, 256)];
 const NAME_BYTES_PER_STEP: usize = 16;
-const SLOW: Duration = Duration::from_millis(5);
+/// A pattern of this length and the smallest size needs no thread.
+const SHORT_BYTES_MAX: usize = 1 << 10;
 const PATTERN_BYTES_MAX: usize = 64 << 10;
 const CAPTURE_BYTES_MAX: usize = 128 << 20;
 
@@ -73,13 +72,26 @@ impl Matches {
         if is_known && new.is_empty() {
             return Ok(());
         }
-        let (regex, steps) = in_turn(caller, || compile(pattern)).await?;
+        let (regex, steps) = match (pattern.len() <= SHORT_BYTES_MAX).then(|| compile(pattern, &SIZES[..1])) {
+            Some(Ok(small)) => small,
+            _ if !caller.park() => return Err(Code::CoordinatorLoadInProgress.into()),
+            _ => {
+                let pattern = pattern.to_owned();
+                on_thread(caller, move || compile(&pattern, &SIZES)).await??
+            }
+        };
         if !is_known {
             *self = Self { pattern: hash(pattern), by_name: BTreeMap::new() };
         }
         for Topic { name, .. } in new {
-            let matches = || regex.is_match(name);
-            let is_match = if steps == 1 { matches() } else { in_turn(caller, matches).await };
+            let is_match = if steps == 1 {
+                regex.is_match(name)
+            } else {
+                // A clone has its own cache, which is large and is freed with the thread.
+                let regex = regex.clone();
+                let name = name.clone();
+                on_thread(caller, move || regex.is_match(&name)).await?
+            };
             self.by_name.insert(hash(name), is_match);
             let spent = caller.spend(steps * name.len().div_ceil(NAME_BYTES_PER_STEP)).await;
             spent.or(Err(Code::CoordinatorLoadInProgress))?;
@@ -88,22 +100,23 @@ impl Matches {
     }
 }
 
-/// Runs work on a pattern. Slow work is followed by an equal pause, which leaves the threads to other tasks.
-async fn in_turn<T>(caller: &Caller, work: impl FnOnce() -> T) -> T {
-    let _place = caller.gateway.pattern_places.share(&*caller.owner).acquire(1).await;
-    let _turn = caller.gateway.pattern_turn.lock().await;
-    let began = Instant::now();
-    let result = work();
-    if began.elapsed() > SLOW {
-        sleep(began.elapsed()).await;
-    }
-    result
+/// Work on a large pattern cannot yield.
+async fn on_thread<T: Send + 'static>(
+    caller: &Caller,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Fault> {
+    let permit = caller.gateway.pattern_threads.share(&*caller.owner).acquire(1).await;
+    let done = caller.service().run_blocking(move || (work(), permit)).await;
+    Ok(done.ok_or(Code::CoordinatorLoadInProgress)?.0)
 }
 
-fn compile(pattern: &str) -> Result<(Regex, usize), Fault> {
+fn compile(pattern: &str, sizes: &[(usize, usize)]) -> Result<(Regex, usize), Fault> {
     let mut problem = "the pattern is too long".to_owned();
-    for (bytes, steps) in SIZES.into_iter().filter(|_| pattern.len() <= PATTERN_BYTES_MAX) {
-        match RegexBuilder::new(&format!("^(?:{})$", without_quotes(pattern))).size_limit(bytes).build() {
+    for (bytes, steps) in sizes.iter().copied().filter(|_| pattern.len() <= PATTERN_BYTES_MAX) {
+        let build = |text: &str| RegexBuilder::new(text).size_limit(bytes).build();
+        let plain = without_quotes(pattern);
+        // The anchors' group would balance the parentheses of `a)|(b`.
+        match build(&plain).and_then(|_| build(&format!("^(?:{plain})$"))) {
             // Matching keeps the places of all groups for each state.
             Ok(regex) if regex.captures_len() * bytes > CAPTURE_BYTES_MAX => {
                 return Err(Fault::new(
@@ -138,6 +151,12 @@ fn without_quotes(mut pattern: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn unbalanced_parentheses_are_refused() {
+        assert!(super::compile("(a)|(b)", &super::SIZES).is_ok());
+        assert!(super::compile("a)|(b", &super::SIZES).is_err());
+    }
+
     #[test]
     fn quoted_text_is_escaped() {
         assert_eq!(super::without_quotes(r"\Qa.b\E\d\\Q.\Q."), r"a\.b\d\\Q.\.");
