@@ -81,7 +81,13 @@ impl Catalogue {
 
     /// The commands that turn `copy` into this catalogue. `steps` is [`Progress::steps`] of the copy.
     pub fn sync(&self, copy: &Self, shard: u32, steps: u64) -> Vec<SyncCatalogue> {
-        let step = |step| SyncCatalogue { shard, revision: self.revision, step, ..SyncCatalogue::default() };
+        let step = |step| SyncCatalogue {
+            shard,
+            revision: self.revision,
+            step,
+            numbers_from: self.layout.numbers_from,
+            ..SyncCatalogue::default()
+        };
         let (mut all, mut last, mut bytes) = (Vec::new(), step(steps), 0);
         for record in self.differences(copy) {
             if last.records() == SYNC_RECORDS_MAX || bytes > STEP_BYTES {

@@ -50,6 +50,7 @@ impl Listed {
     pub(super) fn stored(state: &impl Read, shard: ShardId, info: NamespaceInfo) -> Result<Self, ReadError> {
         let in_transit = read::outboxes(state, Some(&info.name))?.iter().map(|outbox| outbox.messages).sum();
         let awaited_queue = read::awaited_queue(state, &info.name)?.unwrap_or_default();
+        let info = NamespaceInfo { keys: read::kept_keys(state, &info)?, ..info };
         Ok(Self { info, shard, is_available: true, partition_shards: vec![shard], in_transit, awaited_queue })
     }
 }

@@ -46,6 +46,28 @@ fn one_backup_restores_all_shards() {
 }
 
 #[test]
+fn data_shard_that_is_newer_than_the_backup_repeats_no_numbers() {
+    let mut cluster = Cluster::start(1, &[]);
+    let file = cluster.path("all.backup");
+    run(&cluster, &format!("cluster backup {file}")).ok();
+    let first_numbers = |cluster: &Cluster| {
+        place(cluster, "shop");
+        [("publish q x", "last_position"), ("receive q --count 1", "token"), ("kv put k v", "version")].map(
+            |(command, field)| {
+                let output = run(cluster, &format!("{command} --namespace shop -o json")).ok();
+                output.json()[field].as_u64().expect(&output.stdout)
+            },
+        )
+    };
+    let lost = first_numbers(&cluster);
+    cluster.destroy();
+    cluster.set_flags(&["--restore-from", &file]);
+    cluster.restart(0);
+    let new = first_numbers(&cluster);
+    assert!(new.iter().zip(lost).all(|(new, lost)| *new > lost), "{new:?} after {lost:?}");
+}
+
+#[test]
 fn data_shard_can_be_recovered_from_a_surviving_replica_or_from_a_backup() {
     let mut cluster = start(3, &[]);
     pin(&cluster, place(&cluster, "shop"), [3, 4, 5]);

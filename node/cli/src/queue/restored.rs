@@ -65,7 +65,11 @@ async fn forgotten(client: &Client, only: Option<&str>) -> Vec<(String, String)>
                 own.map_or_else(|| "none of them".into(), |count| format!("only {}", count.max(1)))
             );
             let is_wanted = only.is_none_or(|only| only == name);
-            (is_wanted && own.unwrap_or(0) < other.partitions).then(|| (what, repair(name, own)))
+            let mut action = repair(name, own);
+            if other.is_topic && own.is_none() {
+                action += &format!(", then `quorate sub delete {} default`", quoted(name));
+            }
+            (is_wanted && own.unwrap_or(0) < other.partitions).then_some((what, action))
         };
         Some(theirs.iter().filter_map(differing).collect())
     };

@@ -146,7 +146,10 @@ impl Naive {
                 (self.last_user, self.had_users) = (self.last_user.max(id), true);
             }
         }
-        command.placements.iter().for_each(|placement| self.copy_placement(command.shard, placement));
+        let from = if command.numbers_from > self.numbers_from { command.numbers_from } else { 0 };
+        self.last_producer = self.last_producer.max(from);
+        self.last_consumer = self.last_consumer.max(from);
+        command.placements.iter().for_each(|placement| self.copy_placement(command.shard, placement, from));
         (self.progress.begun, self.progress.shard) = (command.revision, command.shard);
         self.progress.steps += 1;
         if let Some(layout) = &command.layout {
@@ -155,7 +158,7 @@ impl Naive {
         Ok(Reply::Done)
     }
 
-    fn copy_placement(&mut self, shard: u32, placement: &Placement) {
+    fn copy_placement(&mut self, shard: u32, placement: &Placement, from: u64) {
         let (name, local) = (&placement.name, self.space(&placement.name).ok());
         if shard == 0 && local.is_some() {
             return;
@@ -168,6 +171,7 @@ impl Naive {
         }
         if local.is_none() {
             self.raise_floor(name, placement.floor);
+            self.raise_floor(name, Floor { position: from, token: from, version: from });
             self.create_space(name, placement.quotas);
         }
         let space = self.space(name).expect("it exists");
@@ -188,6 +192,7 @@ pub(crate) fn validate(op: &Op) -> Result<(), Refusal> {
         Op::SyncCatalogue(one) => {
             require(one.users.len() + one.heirs.len() + one.placements.len() <= SYNC_RECORDS_MAX, "records")?;
             number(one.revision, "revision")?;
+            require(one.numbers_from <= 1 << 62, "numbers_from")?;
             for UserCopy { name, id, revision, user } in one.users.clone() {
                 crate::users::validate(&PutUser { name, revision, user })?;
                 number(id, "id").and_then(|()| number(revision, "revision"))?;

@@ -1,7 +1,8 @@
 //! Namespaces in the reference model. Stored bytes are not counted, because they depend on when the real
 //! machine collects garbage.
 
-use quorate_machine::command::{PutNamespace, Quotas};
+use quorate_machine::command::{PutNamespace, Quotas, REFUSED_TOPIC_PREFIX};
+use quorate_machine::effect::{Effect, key_hash};
 use quorate_machine::reply::{Outcome, Refusal, Reply};
 
 use crate::naive::{Ends, Naive, Space};
@@ -97,7 +98,8 @@ impl Naive {
     pub(crate) fn delete_space(&mut self, name: &str, space: Space) -> Result<(), Refusal> {
         let queues = self.held_in(name, space.id).queues;
         let keys = self.kv.keys().filter(|path| parts(path).0 == name).count() as u64;
-        if queues > 0 || keys > 0 {
+        let is_kept = |key: &str| !self.has_joins || !key.starts_with(REFUSED_TOPIC_PREFIX);
+        if queues > 0 || self.kv.keys().any(|path| parts(path).0 == name && is_kept(parts(path).1)) {
             return Err(Refusal::NamespaceInUse { queues, keys });
         }
         if *self.topology(name)? != Default::default() {
@@ -111,6 +113,9 @@ impl Naive {
             token: space.floor.token.max(space.top.token),
         };
         self.spaces.remove(name);
+        for (path, _) in self.kv.extract_if(.., |path, _| parts(path).0 == name) {
+            self.effects.push(Effect::KvChanged { namespace: space.id, key: key_hash(parts(&path).1) });
+        }
         let tombstones = self.former.len();
         self.former.retain(|path, _| parts(path).0 != name);
         self.unswept |= self.former.len() < tombstones;

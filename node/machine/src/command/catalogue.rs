@@ -31,6 +31,9 @@ pub struct Layout {
     /// Replicas and leaders are not balanced. Lost and leaving nodes are still replaced.
     #[prost(bool, tag = "7")]
     pub is_paused: bool,
+    /// Where the numbers of shard 0 continued after its last recovery or restore. Since version 7.
+    #[prost(uint64, tag = "8")]
+    pub numbers_from: u64,
 }
 
 /// A node of the cluster.
@@ -230,6 +233,10 @@ pub struct SyncCatalogue {
     /// Present in the last step, which completes the copy.
     #[prost(message, optional, tag = "7")]
     pub layout: Option<Layout>,
+    /// See [`Layout::numbers_from`]. New namespaces and sessions start there, because the lost history may
+    /// have had them too.
+    #[prost(uint64, tag = "8")]
+    pub numbers_from: u64,
 }
 
 impl SyncCatalogue {

@@ -44,7 +44,7 @@ pub use log::{
     UpdateLog,
 };
 pub use message::{Action, Reschedule, Selector, Unpark};
-pub use namespace::{IDEMPOTENCY_PREFIX, PutNamespace, Quotas};
+pub use namespace::{IDEMPOTENCY_PREFIX, PutNamespace, Quotas, REFUSED_TOPIC_PREFIX};
 pub use partition::{
     AvoidPartitions, Cargo, Definition, ExchangeRoute, Parcel, PartitionQueue, Relay, SubDefinition,
     SubjectRoute, TrimRelayed,

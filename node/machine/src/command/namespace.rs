@@ -6,6 +6,9 @@ use crate::limits::{IDEMPOTENCY_KEYS_DEFAULT, KV_BYTES_MAX, KV_BYTES_PER_KEY, KV
 /// applications do not use and which sorts after all their keys.
 pub const IDEMPOTENCY_PREFIX: &str = "\u{10FFFF}once/";
 
+/// Keys that only record a refused Kafka topic. Since version 7, they are deleted with their namespace.
+pub const REFUSED_TOPIC_PREFIX: &str = "$kafka/refused/";
+
 /// Creates, changes or deletes a namespace.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct PutNamespace {

@@ -8,10 +8,9 @@
 use bytes::Bytes;
 
 use super::catalogue;
-use crate::command::{PutNamespace, Quotas};
+use crate::command::{Put, PutNamespace, Quotas};
 use crate::error::{Done, Stop};
 use crate::limits::NAMESPACES_MAX;
-use crate::lookup;
 use crate::names::Name;
 use crate::reply::{Refusal, Reply};
 use crate::store::{Read, Store, StoreError};
@@ -19,7 +18,9 @@ use crate::tables::key::NAMESPACE_DEFAULT;
 use crate::tables::row::{self, Ends, Ids, Namespace, Namespaces};
 use crate::tables::{Key, QueueId, Table, key};
 use crate::tx::Tx;
+use crate::versions::JOINS;
 use crate::versions::OUTBOXES;
+use crate::{lookup, read};
 
 pub(crate) fn put_namespace<S: Store>(tx: &mut Tx<'_, S>, command: &PutNamespace) -> Done {
     let (name, given) = (Name::stored_namespace("name", &command.name)?, command.revision);
@@ -116,7 +117,9 @@ pub(super) fn create<S: Store>(tx: &mut Tx<'_, S>, name: Name<'_>, floor: Ends) 
 pub(super) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> Result<(), Stop> {
     let row = *tx.namespace(id)?;
     let keys = row.kv_keys + row.records;
-    if row.queues > 0 || keys > 0 {
+    let may_dispose = tx.version >= JOINS && row.queues == 0 && keys > 0 && !tx.is_full();
+    let disposable = if may_dispose { read::disposable_keys(&tx.rows, id)? } else { Vec::new() };
+    if row.queues > 0 || keys > disposable.len() as u64 {
         return Err(Refusal::NamespaceInUse { queues: row.queues, keys }.into());
     }
     let has = |all: Key| tx.rows.uncounted().first(&all, &all.end()).map(|found| found.is_some());
@@ -129,6 +132,9 @@ pub(super) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> R
     let has_relayed = has(key::of_queue(Table::Relayed, QueueId::shared(id)))? || has(key::all_passed(id))?;
     if has(key::avoided(id))? {
         tx.rows.delete(&key::avoided(id))?;
+    }
+    for key in disposable {
+        super::put::put(tx, id, &Put { key, delete: true, ..Put::default() })?;
     }
     let mut all: Namespaces = row::get(&tx.rows, &key::namespaces())?.unwrap_or_default();
     all.count = all.count.saturating_sub(1);

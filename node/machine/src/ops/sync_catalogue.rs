@@ -4,18 +4,18 @@ use quorate_simpoint::{Bug, planted};
 
 use super::put_namespace::{change, create, delete};
 use crate::catalogue::Progress;
-use crate::command::{HeirCopy, Placement, SyncCatalogue, UserCopy};
+use crate::command::{Floor, HeirCopy, Placement, SyncCatalogue, UserCopy};
 use crate::error::{Done, Stop};
 use crate::names::{Name, UserName};
 use crate::reply::{Refusal, Reply};
 use crate::store::{Store, StoreError};
 use crate::tables::key;
-use crate::tables::row::{self, Access, Caller, Heir, Ids, Namespaces};
+use crate::tables::row::{self, Access, Caller, Ends, Heir, Ids, Namespaces};
 use crate::tx::Tx;
 use crate::{lookup, read};
 
 pub(crate) fn sync_catalogue<S: Store>(tx: &mut Tx<'_, S>, command: SyncCatalogue) -> Done {
-    let SyncCatalogue { shard, revision, step, users, heirs, placements, layout } = command;
+    let SyncCatalogue { shard, revision, step, users, heirs, placements, layout, numbers_from } = command;
     let before = read::catalogue_progress(&tx.rows)?;
     let is_copy = if shard == 0 { before.is_recovering } else { before.begun == 0 || before.shard == shard };
     if !is_copy {
@@ -31,7 +31,8 @@ pub(crate) fn sync_catalogue<S: Store>(tx: &mut Tx<'_, S>, command: SyncCatalogu
         tx.put_message(&key::heir(id), &Heir { user: heir, grants })?;
     }
     users.into_iter().try_for_each(|user| put_user(tx, user))?;
-    placements.iter().try_for_each(|placement| put_placement(tx, shard, placement))?;
+    let floor = skip_lost_numbers(tx, numbers_from)?;
+    placements.iter().try_for_each(|placement| put_placement(tx, shard, placement, floor))?;
     let mut progress = Progress { begun: revision, steps: step.saturating_add(1), shard, ..before };
     if let Some(layout) = layout {
         tx.put_message(&key::layout(), &layout)?;
@@ -39,6 +40,19 @@ pub(crate) fn sync_catalogue<S: Store>(tx: &mut Tx<'_, S>, command: SyncCatalogu
     }
     tx.put_message(&key::catalogue(), &progress)?;
     Ok(Reply::Done)
+}
+
+/// Raises the session ids, and returns the floor for new namespaces. A later recovery of this shard has done
+/// both already.
+fn skip_lost_numbers<S: Store>(tx: &mut Tx<'_, S>, from: u64) -> Result<Ends, StoreError> {
+    if from == 0 || from <= tx.numbers_from()? {
+        return Ok(Ends::default());
+    }
+    let mut ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
+    ids.last_producer = ids.last_producer.max(from);
+    ids.last_consumer = ids.last_consumer.max(from);
+    tx.put_message(&key::ids(), &ids)?;
+    Ok(Floor { position: from, token: from, version: from }.into())
 }
 
 fn put_user<S: Store>(
@@ -73,7 +87,12 @@ fn remove_user<S: Store>(tx: &mut Tx<'_, S>, access: &mut Access, name: &str) ->
     Ok(tx.rows.delete(&key::caller(old.id))?)
 }
 
-fn put_placement<S: Store>(tx: &mut Tx<'_, S>, shard: u32, placement: &Placement) -> Result<(), Stop> {
+fn put_placement<S: Store>(
+    tx: &mut Tx<'_, S>,
+    shard: u32,
+    placement: &Placement,
+    floor: Ends,
+) -> Result<(), Stop> {
     let name = Name::stored_namespace("name", &placement.name)?;
     let local = lookup::find_namespace(&tx.rows, name)?;
     // A recovered shard 0 keeps the namespaces that it stores itself.
@@ -85,7 +104,7 @@ fn put_placement<S: Store>(tx: &mut Tx<'_, S>, shard: u32, placement: &Placement
     match local {
         Some(id) if is_wanted => change(tx.namespace(id)?, placement.revision, placement.quotas),
         None if is_wanted => {
-            let id = create(tx, name, placement.floor.into())?;
+            let id = create(tx, name, floor.max(placement.floor.into()))?;
             change(tx.namespace(id)?, placement.revision, placement.quotas);
         }
         // One that is not empty stays, whatever the catalogue says.

@@ -2,8 +2,10 @@
 
 use bytes::Bytes;
 
+use super::NamespaceInfo;
 use super::error::ReadError;
 use super::rows;
+use crate::command::REFUSED_TOPIC_PREFIX;
 use crate::limits::{KV_KEY_BYTES_MAX, PAGE_MAX, PEEK_BYTES_MAX, TRANSACTION_PARTS_MAX};
 use crate::lookup;
 use crate::names::KvKey;
@@ -75,6 +77,30 @@ pub fn kv_keys(
         from = Key::read(&row)?.next();
     }
     Ok((found, false))
+}
+
+/// The keys that keep a namespace from being deleted. Refused if there is no such namespace.
+pub fn kept_keys(store: &impl Read, info: &NamespaceInfo) -> Result<u64, ReadError> {
+    if info.queues > 0 || info.keys == 0 {
+        return Ok(info.keys);
+    }
+    let disposable = disposable_keys(store, lookup::namespace(store, &info.name)?)?;
+    Ok(info.keys.saturating_sub(disposable.len() as u64))
+}
+
+/// The first keys with the [`REFUSED_TOPIC_PREFIX`].
+pub(crate) fn disposable_keys(store: &impl Read, namespace: u32) -> Result<Vec<String>, StoreError> {
+    let keys = key::kv_all(namespace);
+    let mut found = Vec::new();
+    let Some(mut from) = keys.then(REFUSED_TOPIC_PREFIX) else { return Ok(found) };
+    let end = from.end();
+    while found.len() < PAGE_MAX as usize
+        && let Some((row, _)) = store.first(&from, &end)?
+    {
+        found.push(String::from_utf8_lossy(&row[keys.len()..]).into_owned());
+        from = Key::read(&row)?.next();
+    }
+    Ok(found)
 }
 
 fn entry(key: String, value: Value) -> KvEntry {

@@ -44,7 +44,8 @@ pub use joins::{
     Earlier, awaits_step, check_join, has_partitioned_queues, is_crowded_with_joins, join_home, joins_ahead,
     last_of_name, may_have_old_joins,
 };
-pub use kv::{KvEntry, kv, kv_keys};
+pub(crate) use kv::disposable_keys;
+pub use kv::{KvEntry, kept_keys, kv, kv_keys};
 pub use leases::{Leased, lease_messages, lease_part};
 pub use log::{
     AppenderInfo, LogBounds, LogInfo, Records, Stretch, Wanted, appenders, log, log_bytes, logs, offset_at,

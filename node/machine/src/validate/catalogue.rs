@@ -27,6 +27,7 @@ pub(crate) fn close_placement(command: &ClosePlacement) -> Result<(), Refusal> {
 pub(crate) fn sync_catalogue(command: &SyncCatalogue) -> Result<(), Refusal> {
     at_most("records", command.records() as u64, SYNC_RECORDS_MAX as u64, "records")?;
     number("revision", command.revision)?;
+    at_most("numbers_from", command.numbers_from, NUMBER_MAX, "")?;
     for copy in &command.users {
         super::user::user(&copy.name, copy.user.as_ref())?;
         number("id", copy.id)?;

@@ -2,12 +2,14 @@
 
 use proptest::prelude::*;
 use quorate_machine::command::{
-    BeginEpoch, ClosePlacement, CreateQueue, DeleteQueue, Floor, HeirCopy, Layout, NodeEntry, Op,
-    PlaceNamespace, Placement, Publish, PutLayout, PutNamespace, Quotas, ShardEntry, SyncCatalogue, UserCopy,
+    Attach, BeginEpoch, ClosePlacement, CreateQueue, DeleteQueue, Floor, HeirCopy, Layout, NodeEntry, Op,
+    PlaceNamespace, Placement, Publish, Put, PutLayout, PutNamespace, Quotas, REFUSED_TOPIC_PREFIX,
+    ShardEntry, SyncCatalogue, Transact, UserCopy,
 };
 use quorate_machine::limits::SYNC_RECORDS_MAX;
 use quorate_machine::read;
 use quorate_machine::reply::{Refusal, Reply};
+use quorate_machine::tables::Table;
 
 use crate::both::Both;
 use crate::common::publish;
@@ -132,6 +134,36 @@ fn message_positions_continue_when_a_namespace_is_recreated_in_another_shard() {
     }
     first.run(put_namespace("shop", 0, Some(Quotas::default())));
     assert_eq!(position(&mut first, "shop"), 4);
+}
+
+#[test]
+fn new_namespace_skips_the_numbers_that_shard_0_has_lost() {
+    let layout = Layout { numbers_from: 1000, ..layout(1) };
+    let first = Both::with([PutLayout { layout }.into(), place("shop", 1)]);
+    let mut one = Both::default();
+    sync(&first, &mut one, 1);
+    assert_eq!(position(&mut one, "shop"), 1001);
+    one.run(create_queue("shop"));
+    let session = vec![1; 16].into();
+    let attach = Attach { namespace: "shop".into(), queue: "jobs".into(), session, ..Attach::default() };
+    assert!(matches!(one.try_run(Op::from(attach)), Ok(Reply::Attached(it)) if it.consumer > 1000));
+}
+
+#[test]
+fn only_records_of_refused_topics_are_deleted_with_their_namespace() {
+    let put = |key: &str, delete| {
+        let put = vec![Put { key: key.into(), delete, ..Put::default() }];
+        Op::from(Transact { namespace: "shop".into(), put, ..Transact::default() })
+    };
+    let mut both = Both::with([put_namespace("shop", 0, Some(Quotas::default())), put("own", false)]);
+    both.run(put(&format!("{REFUSED_TOPIC_PREFIX}t"), false));
+    assert_eq!(
+        both.try_run(put_namespace("shop", 1, None)),
+        Err(Refusal::NamespaceInUse { queues: 0, keys: 2 })
+    );
+    both.run(put("own", true));
+    both.run(put_namespace("shop", 1, None));
+    assert!(both.is_empty(Table::Kv));
 }
 
 #[test]

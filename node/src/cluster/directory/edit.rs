@@ -7,6 +7,7 @@ use futures::future::join_all;
 use quorate_machine::command::{Layout, NodeEntry, Op, PutLayout};
 use quorate_machine::read;
 use quorate_machine::reply::Reply;
+use quorate_machine::versions::JOINS;
 use quorate_machine::versions::OUTBOXES;
 use quorate_raft::types::{Peer, peer_from_wire};
 use tokio::time::timeout;
@@ -92,6 +93,9 @@ impl Directory {
     /// The layout with the members of shard 0 as they are now, and with what nodes have reported.
     pub(in crate::cluster) fn described(&self, first: &Shard, mut layout: Layout) -> Layout {
         (layout.cluster_id, layout.version) = (self.cluster_id(), first.replica.active_version());
+        if layout.version >= JOINS {
+            layout.numbers_from = read::numbers_from(&first.state().read()).unwrap_or(layout.numbers_from);
+        }
         let membership = first.replica.membership();
         layout.nodes.retain(|node| node.is_data_node || membership.named(&node.name).next().is_some());
         for member in &membership.members {

@@ -130,7 +130,7 @@ fn usage_of(state: &impl Read, name: &str) -> Result<NamespaceUsage, ReadError> 
             subscriptions: info.subscriptions,
             consumers: info.consumers,
             producers: info.producers,
-            keys: info.keys,
+            keys: read::kept_keys(state, &info)?,
             kv_bytes: info.kv_bytes,
             idempotency_keys: info.idempotency_keys,
             bytes: info.bytes,

@@ -61,6 +61,11 @@ impl Service {
         Ok(first.into_iter().find(|entry| entry.key == key))
     }
 
+    /// Whether the records of refused topics are deleted with their namespace.
+    pub fn deletes_refused_topics(&self, context: &Context) -> bool {
+        context.served().is_ok_and(|served| served.shard.replica.written_version() >= JOINS)
+    }
+
     /// Writes keys. Returns the new version of the first.
     ///
     /// # Errors

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_machine::command::Put;
+use quorate_machine::command::{Put, REFUSED_TOPIC_PREFIX};
 use quorate_node::service::Context;
 use quorate_node::service::logs::LedgerWrite;
 use tokio::time::Instant;
@@ -65,7 +65,7 @@ impl Withheld {
 }
 
 fn key(topic: &str) -> String {
-    ledger::prefix("refused") + &ledger::hashed(topic)
+    REFUSED_TOPIC_PREFIX.to_owned() + &ledger::hashed(topic)
 }
 
 async fn write(caller: &Caller, context: &Context, put: Put) {
@@ -75,7 +75,9 @@ async fn write(caller: &Caller, context: &Context, put: Put) {
 
 pub(super) async fn refuse(caller: &Caller, topic: &str) {
     caller.gateway.withheld.add(&caller.login.namespace, topic, Why::Refused);
-    if let Ok(context) = caller.home().await {
+    if let Ok(context) = caller.home().await
+        && caller.service().deletes_refused_topics(&context)
+    {
         write(caller, &context, Put { key: key(topic), ttl_ms: REFUSED_MS, ..Put::default() }).await;
     }
 }

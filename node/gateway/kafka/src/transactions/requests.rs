@@ -19,7 +19,6 @@ use quorate_node::service::Context;
 use quorate_node::service::access::Need;
 use quorate_node::service::logs::LedgerWrite;
 use quorate_terms::partitions::bind;
-use twox_hash::XxHash3_64;
 
 use super::{Partition, Phase, Transaction, stalls};
 use crate::caller::{self, Caller, permit_key};
@@ -29,9 +28,6 @@ use crate::groups::{self, Committer};
 use crate::ledger;
 use crate::limits::{ID_BYTES_MAX, TRANSACTION_TIMEOUT_MS_MAX};
 use crate::topics::is_name;
-
-/// It keeps producer ids exact in JavaScript.
-const FIRST_PRODUCER_MAX: u64 = 1 << 50;
 
 pub(crate) fn permit(context: &Context, any_of: &[Permission], id: &str) -> Result<(), Fault> {
     if !(1..=ID_BYTES_MAX).contains(&id.len()) {
@@ -103,11 +99,7 @@ async fn new_producer(caller: &Caller, context: &Context) -> Result<i64, Fault> 
     let puts = vec![Put { key: ledger::prefix("producer"), delete: true, ..Put::default() }];
     let version =
         caller.service().write_ledger(context, LedgerWrite { puts, ..LedgerWrite::default() }).await?;
-    // A data shard that is created again after a restore repeats its versions, but not its identity.
-    let catalogue = caller.service().directory().catalogue();
-    let identity =
-        catalogue.layout.shard(context.shard()).map_or(0, |shard| XxHash3_64::oneshot(&shard.cluster_id));
-    Ok((version + identity % FIRST_PRODUCER_MAX).cast_signed())
+    Ok(version.cast_signed())
 }
 
 pub(crate) async fn init_producer_id(
@@ -235,11 +227,18 @@ pub(crate) async fn add_offsets(caller: &Caller, request: AddOffsetsToTxnRequest
     build!(AddOffsetsToTxnResponse { error_code: add.await.map_err(told(caller, 2)).code() })
 }
 
-async fn store_offsets(caller: &Caller, request: &TxnOffsetCommitRequest) -> Result<Vec<i16>, Fault> {
+/// `serial` keeps a second attempt within the transaction of the first.
+async fn store_offsets(
+    caller: &Caller,
+    request: &TxnOffsetCommitRequest,
+    serial: &mut Option<u64>,
+) -> Result<Vec<i16>, Fault> {
     let (own, group) = (load(caller, &request.transactional_id).await?, request.group_id.as_str());
     stalls::cancel(caller, &request.transactional_id);
     own.check(request.producer_id, request.producer_epoch)?;
-    if own.state.phase() != Phase::Ongoing || own.state.groups.iter().all(|known| known != group) {
+    let is_open =
+        own.state.phase() == Phase::Ongoing && *serial.get_or_insert(own.state.serial) == own.state.serial;
+    if !is_open || own.state.groups.iter().all(|known| known != group) {
         return Err(Code::InvalidTxnState.into());
     }
     let counts = Vec::from_iter(request.topics.iter().map(|it| (it.name.as_str(), it.partitions.len())));
@@ -265,10 +264,11 @@ pub(crate) async fn commit_offsets(
     caller: &Caller,
     request: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
-    let mut stored = store_offsets(caller, &request).await;
+    let mut serial = None;
+    let mut stored = store_offsets(caller, &request, &mut serial).await;
     // librdkafka adds partitions at the same time, and would wait 500 ms before it tries again.
     if stored.as_ref().is_err_and(Fault::is_conflict) {
-        stored = store_offsets(caller, &request).await;
+        stored = store_offsets(caller, &request, &mut serial).await;
     }
     let retried = |it: Fault| {
         if it.code == Code::ConcurrentTransactions { Code::CoordinatorLoadInProgress.into() } else { it }
