@@ -111,7 +111,7 @@ pub enum Table {
     /// subscription with more ready messages than its limit (16) namespace, queue and number. Value: the key
     /// from which the sweep goes on, empty before it has begun; of (7) 1 if the consumer died; of (9) the
     /// consumer (u64); of (13) each position (u64) with its id's hash (u128); of (14) `row::Unsent`. Since
-    /// version 7, a key of (4) may end in a position; its value lists superseded positions (u64) from there on.
+    /// version 7, a key of (4) may end in a position; its value then lists superseded positions (u64).
     Garbage = 20,
     /// Key: namespace, queue, subscription. Value: `command::Filter`. Absent if it takes everything.
     Filter = 21,

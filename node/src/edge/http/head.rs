@@ -68,14 +68,15 @@ impl<T: AsyncRead + Unpin> AsyncRead for Watched<T> {
         if this.begun.take_if(|(at, _)| *at != count).is_some() {
             this.timer = None;
         }
-        if let Some((_, since)) = this.begun {
+        let read = Pin::new(&mut this.io).poll_read(cx, buf);
+        // Bytes that a busy node has not read yet are not the client's delay.
+        if let Some((_, since)) = this.begun.filter(|_| read.is_pending()) {
             let timer =
                 this.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(since + HEAD_TIMEOUT)));
             if timer.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }
         }
-        let read = Pin::new(&mut this.io).poll_read(cx, buf);
         if count.is_multiple_of(2) && buf.filled().len() > before {
             this.begun.get_or_insert_with(|| (count, Instant::now()));
         }
@@ -117,6 +118,9 @@ mod tests {
         assert!(read().await.is_none(), "an idle connection stays open");
         client.write_all(b"G").await.unwrap();
         read().await.unwrap().unwrap();
+        client.write_all(b"E").await.unwrap();
+        tokio::time::sleep(2 * HEAD_TIMEOUT).await;
+        read().await.unwrap().expect("it arrived in time");
         assert_eq!(read().await.unwrap().unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
 }

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 
 use proptest::collection;
 use proptest::prelude::*;
-use quorate_machine::command::{DeleteSub, LogSettings, Mark, Marker, Purge, Sequence, Start};
+use quorate_machine::command::{
+    Attach, DeleteSub, LogSettings, Mark, Marker, Outcome, Purge, Sequence, Start,
+};
 use quorate_machine::read;
-use quorate_machine::reply::Appended;
+use quorate_machine::reply::{Appended, Reply};
 
 use super::{LAG_MS, LOG, PARTITION, Record, TOMBSTONE_MS, compacted, decode, mark, subscribe, trim, update};
 use crate::common::World;
@@ -57,6 +59,8 @@ enum Step {
     Purge,
     Compact(bool),
     Subscribe,
+    /// The subscription parks up to this many records.
+    Park(u32),
     Pass(u64),
 }
 
@@ -74,6 +78,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(Step::Purge),
         1 => prop::bool::weighted(0.8).prop_map(Step::Compact),
         2 => Just(Step::Subscribe),
+        3 => (1..30u32).prop_map(Step::Park),
         4 => prop_oneof![Just(1), Just(LAG_MS), Just(TOMBSTONE_MS)].prop_map(Step::Pass),
     ]
 }
@@ -194,6 +199,7 @@ impl Model {
                     Some((world.records(true).into_iter().map(|it| it.1).collect(), self.stable()));
                 world.ok(subscribe("s"));
             }
+            Step::Park(count) => park(world, count),
             Step::Pass(ms) => world.pass(ms),
         }
         world.pass(0);
@@ -249,6 +255,18 @@ impl Model {
     }
 }
 
+fn park(world: &mut World, count: u32) {
+    let session = vec![1; 16].into();
+    let attach =
+        Attach { queue: LOG.into(), subscription: "s".into(), session, credit: 1, ..Attach::default() };
+    let Ok(Reply::Attached(session)) = world.one(attach.into()) else { return };
+    for _ in 0..count {
+        let Some(got) = world.got().pop() else { break };
+        world.settle_one(got, Outcome::Park);
+    }
+    world.detach(&session).expect("it is attached");
+}
+
 /// The state that a reader of these records ends with.
 fn values(records: &[(u64, Record)]) -> BTreeMap<&str, &str> {
     let latest =
@@ -278,6 +296,7 @@ proptest! {
                 Step::Pass(ms) => world.pass(ms),
                 Step::Subscribe => drop(world.one(subscribe("s").into())),
                 Step::Toggle { .. } => drop(world.one(DeleteSub { queue: LOG.into(), name: "s".into(), ..DeleteSub::default() }.into())),
+                Step::Park(count) => park(world, count),
                 _ => {}
             }
             assert_eq!(values(&world.records(true)), values(&model.committed(world.bounds().start)));
