@@ -86,6 +86,8 @@ pub(crate) enum Drill {
     LostDefinitions,
     /// Kafka transactions, compaction and a group while nodes fail, then a backup and its restore.
     Kafka,
+    /// A Kafka transaction's partition, and then its coordinator, is recovered from a lagging replica.
+    KafkaRecovery,
     /// Many days with backups, upgrades, lost disks and a restore.
     Year,
 }
@@ -103,7 +105,7 @@ pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Pa
     let rate = if drill == Drill::Snapshot { snapshot::RATE } else { 0 };
     let shape = match drill {
         Drill::Catalogue => shards::catalogue::SHAPE,
-        Drill::ShardLoss | Drill::LostDefinitions => shards::loss::SHAPE,
+        Drill::ShardLoss | Drill::LostDefinitions | Drill::KafkaRecovery => shards::loss::SHAPE,
         Drill::Kafka => kafka::SHAPE,
         _ => Shape::ONE_SHARD,
     };
@@ -132,6 +134,7 @@ pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Pa
         Drill::ShardLoss => shards::loss::run(stage),
         Drill::LostDefinitions => shards::lost_definitions::run(stage),
         Drill::Kafka => kafka::run(stage),
+        Drill::KafkaRecovery => kafka::recovery::run(stage),
         Drill::Year => year::run(stage, days).map(|months| table = months),
     }?;
     stage.audit()?;

@@ -34,6 +34,7 @@ pub const DRILLS: [(&str, &[&str]); 23] = [
             "decision-during-backup",
         ],
     ),
+    ("kafka-recovery", &["lost-numbers-reused"]),
     ("shard-loss", &["lost-numbers-reused"]),
     ("lost-definitions", &["stale-definition-adopted"]),
     ("restore", &["backup-of-flushed", "half-restore-starts", "lost-numbers-reused"]),

@@ -4,6 +4,7 @@
 
 mod group;
 pub(super) mod peer;
+pub(super) mod recovery;
 mod writer;
 
 use std::cell::{Cell, RefCell};
@@ -108,14 +109,17 @@ pub(super) fn ask<T: 'static, F: Future<Output = Outcome<T>> + 'static>(
     work: impl Fn(Peer) -> F + Clone + 'static,
 ) -> Outcome<T> {
     let host = Rc::clone(&stage.world.clients[OPERATOR]);
+    let nodes = stage.world.nodes.len();
     stage.ask(what, move |_| {
-        let done = Box::pin(work(Peer::new(&host)));
+        let mut peer = Peer::new(&host);
+        peer.nodes = nodes;
+        let done = Box::pin(work(peer));
         async move { Ok(done.await) }
     })?
 }
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
-    set_up(stage)?;
+    set_up(stage, 3)?;
     let first =
         ask(stage, "join the group", async |mut peer| Member::default().join(&mut peer).await.map_err(told))?;
     let history = start_load(stage);
@@ -149,13 +153,13 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     check(stage, &history, false).map_err(|why| format!("after the restore: {why}"))
 }
 
-fn set_up(stage: &mut Stage) -> Outcome {
-    for node in NODES {
+fn set_up(stage: &mut Stage, shards: u32) -> Outcome {
+    for node in 0..stage.world.nodes.len() {
         stage.world.nodes[node].has_kafka.set(true);
         stage.world.crash(node, Loss::Nothing);
     }
-    stage.ask("add shards", async |client| {
-        client.with_timeout(SLOW).namespaces().add_partitions("default", 3, 3).await
+    stage.ask("add shards", move |client| async move {
+        client.with_timeout(SLOW).namespaces().add_partitions("default", 3, shards).await
     })?;
     settle(stage)?;
     ask(stage, "create the topics", async |mut peer| {

@@ -5,12 +5,14 @@ use std::rc::Rc;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use kafka_protocol::ResponseError as Code;
+use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
-    DeleteRecordsRequest, FetchRequest, InitProducerIdRequest, ProduceRequest, RequestHeader, ResponseHeader,
-    SaslAuthenticateRequest, SaslHandshakeRequest, TopicName, TransactionalId,
+    AddPartitionsToTxnRequest, DeleteRecordsRequest, EndTxnRequest, FetchRequest, InitProducerIdRequest,
+    ProduceRequest, RequestHeader, ResponseHeader, SaslAuthenticateRequest, SaslHandshakeRequest, TopicName,
+    TransactionalId,
 };
 use kafka_protocol::protocol::{Decodable, Encodable as _, HeaderVersion as _, Request};
 use kafka_protocol::records::{
@@ -32,6 +34,8 @@ pub(in crate::drills) struct Peer {
     host: Rc<ClientHost>,
     open: BTreeMap<usize, BoxedIo>,
     node: usize,
+    /// How many nodes it tries.
+    pub nodes: usize,
     pub transactional_id: Option<TransactionalId>,
     /// Authenticates each connection.
     pub token: Option<String>,
@@ -51,7 +55,14 @@ pub(in crate::drills) fn topic(name: &'static str) -> TopicName {
 
 impl Peer {
     pub(in crate::drills) fn new(host: &Rc<ClientHost>) -> Self {
-        Self { host: Rc::clone(host), open: BTreeMap::new(), node: 0, transactional_id: None, token: None }
+        Self {
+            host: Rc::clone(host),
+            open: BTreeMap::new(),
+            node: 0,
+            nodes: NODES.len(),
+            transactional_id: None,
+            token: None,
+        }
     }
 
     /// Repeats a request until its answer has no error that clients retry.
@@ -71,7 +82,7 @@ impl Peer {
                 Some(_) => {}
                 None => drop(self.open.remove(&self.node)),
             }
-            self.node = (self.node + 1) % NODES.len();
+            self.node = (self.node + 1) % self.nodes;
             sleep(ms(if self.node == 0 { 20 } else { 1 })).await;
         }
     }
@@ -113,6 +124,33 @@ impl Peer {
         let request = request.with_transaction_timeout_ms(TRANSACTION_TIMEOUT_MS);
         let answer = self.call(&request, 4, |it| it.error_code).await?;
         Ok(Producer { id: answer.producer_id.0, epoch: answer.producer_epoch, is_transactional })
+    }
+
+    pub(super) async fn add_partitions(
+        &mut self,
+        id: TransactionalId,
+        by: Producer,
+        places: &[Place],
+    ) -> Result<(), Code> {
+        let topics = places.iter().map(|&(name, index)| {
+            AddPartitionsToTxnTopic::default().with_name(topic(name)).with_partitions(vec![index])
+        });
+        let add = AddPartitionsToTxnRequest::default()
+            .with_v3_and_below_transactional_id(id)
+            .with_v3_and_below_producer_id(by.id.into())
+            .with_v3_and_below_producer_epoch(by.epoch)
+            .with_v3_and_below_topics(topics.collect());
+        self.call(&add, 3, |it| {
+            it.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
+        })
+        .await
+        .map(drop)
+    }
+
+    pub(super) async fn end(&mut self, id: TransactionalId, by: Producer, commits: bool) -> Result<(), Code> {
+        let end = EndTxnRequest::default().with_transactional_id(id).with_producer_id(by.id.into());
+        let end = end.with_producer_epoch(by.epoch).with_committed(commits);
+        self.call(&end, 3, |it| it.error_code).await.map(drop)
     }
 
     /// Deletes the records below an offset. Returns the first offset.

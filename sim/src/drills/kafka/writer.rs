@@ -2,13 +2,10 @@
 
 use futures::future::join;
 use kafka_protocol::ResponseError as Code;
-use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use kafka_protocol::messages::{
-    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, TransactionalId, TxnOffsetCommitRequest,
-};
+use kafka_protocol::messages::{AddOffsetsToTxnRequest, TransactionalId, TxnOffsetCommitRequest};
 use quorate_client::Client;
 use tokio::time::sleep;
 
@@ -67,19 +64,7 @@ impl Writer<'_> {
 
     async fn transact(&mut self, by: Producer, sequence: i32, commits: bool) -> Result<(), Code> {
         let (id, number) = (self.id(), self.history.begin(self.nth));
-        let topics = PLACES.map(|(name, index)| {
-            AddPartitionsToTxnTopic::default().with_name(topic(name)).with_partitions(vec![index])
-        });
-        let add = AddPartitionsToTxnRequest::default()
-            .with_v3_and_below_transactional_id(id.clone())
-            .with_v3_and_below_producer_id(by.id.into())
-            .with_v3_and_below_producer_epoch(by.epoch)
-            .with_v3_and_below_topics(topics.into());
-        self.peer
-            .call(&add, 3, |it| {
-                it.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
-            })
-            .await?;
+        self.peer.add_partitions(id.clone(), by, &PLACES).await?;
         self.send_offset(by, number).await?;
         // Long enough to span the snapshots of a backup.
         sleep(ms(self.history.below(500))).await;
@@ -87,8 +72,6 @@ impl Writer<'_> {
             self.peer.produce(place, by, sequence, number).await?;
         }
         self.history.decide(number, if commits { Fate::Unknown } else { Fate::Hidden });
-        let end = EndTxnRequest::default().with_transactional_id(id).with_producer_id(by.id.into());
-        let end = end.with_producer_epoch(by.epoch).with_committed(commits);
         let is_contested =
             commits && self.history.wants_an_abort() && is_listed(self.operator, self.nth).await;
         let abort = async {
@@ -99,7 +82,7 @@ impl Writer<'_> {
             if is_contested {
                 sleep(ms(self.history.below(40))).await;
             }
-            self.peer.call(&end, 3, |it| it.error_code).await
+            self.peer.end(id, by, commits).await
         };
         let (is_aborted, finished) = Box::pin(join(abort, finish)).await;
         if is_aborted {

@@ -43,7 +43,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     audit(stage)
 }
 
-pub(super) fn pause(stage: &mut Stage, is_paused: bool) -> Outcome {
+pub(in crate::drills) fn pause(stage: &mut Stage, is_paused: bool) -> Outcome {
     stage.ask(
         "set balancing",
         move |client| async move { client.cluster().set_balancing_paused(is_paused).await },
@@ -71,7 +71,7 @@ fn start_move(stage: &mut Stage, shard: u32, from: usize, to: usize) -> Outcome 
 }
 
 /// Moves all replicas of a shard to the data nodes.
-pub(super) fn gather(stage: &mut Stage, shard: u32) -> Outcome {
+pub(in crate::drills) fn gather(stage: &mut Stage, shard: u32) -> Outcome {
     loop {
         let now = hosts(stage, shard);
         let from = now.iter().find(|node| !DATA_NODES.contains(node));

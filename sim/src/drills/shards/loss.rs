@@ -33,7 +33,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
 }
 
 /// Loses the disks of these nodes, and recovers each shard that has no majority left.
-pub(super) fn recover_from(stage: &mut Stage, lost: &[usize]) -> Outcome {
+pub(in crate::drills) fn recover_from(stage: &mut Stage, lost: &[usize]) -> Outcome {
     // A survivor has every order only if none is under way.
     let all: Vec<_> = stage.tenants.iter().map(|it| it.books.clone()).chain([stage.books.clone()]).collect();
     all.iter().for_each(|books| books.is_closed.set(true));

@@ -1,0 +1,77 @@
+//! Recovers a transaction's partition from a replica that missed its commit, and then its coordinator from
+//! one that missed a whole transaction. Neither may stay open, and no reader may skip a new record.
+
+use std::ops::Range;
+
+use kafka_protocol::ResponseError as Code;
+use kafka_protocol::messages::TransactionalId;
+
+use super::peer::{Peer, Place, Producer};
+use super::{EVENTS, ask, set_up, told};
+use crate::disk::Loss;
+use crate::drills::harness::{NODES, Outcome, Stage, ms};
+use crate::drills::shards::catalogue::{gather, pause};
+use crate::drills::shards::loss::recover_from;
+
+const PLACE: Place = (EVENTS, 1);
+const DATA_NODES: Range<usize> = 3..6;
+
+pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
+    stage.kept_down.clear();
+    set_up(stage, 2)?;
+    pause(stage, true)?;
+    gather(stage, stage.world.catalogue().shard_of("default@1"))?;
+
+    let producer = ask(stage, "begin", async |mut peer| begin(&mut peer, 1).await.map_err(told))?;
+    let others = stop_one_of(stage, DATA_NODES)?;
+    ask(stage, "commit", move |mut peer| async move { peer.end(id(), producer, true).await.map_err(told) })?;
+    write(stage, 2)?;
+    recover_from(stage, &others)?;
+    expect(stage, 0, &[1])?;
+    write(stage, 3)?;
+    // This reader has seen the lost record.
+    expect(stage, 2, &[3])?;
+
+    let others = stop_one_of(stage, NODES)?;
+    ask(stage, "begin again", async |mut peer| begin(&mut peer, 4).await.map_err(told))?;
+    recover_from(stage, &others)?;
+    write(stage, 5)?;
+    expect(stage, 0, &[1, 3, 5])
+}
+
+/// Returns the other nodes.
+fn stop_one_of(stage: &mut Stage, nodes: Range<usize>) -> Outcome<Vec<usize>> {
+    // The survivor must not miss orders too.
+    stage.books.is_closed.set(true);
+    stage.wait(ms(3000))?;
+    let survivor = nodes.start + stage.any_node();
+    stage.kept_down.insert(survivor);
+    stage.world.crash(survivor, Loss::Nothing);
+    Ok(nodes.filter(|node| *node != survivor).collect())
+}
+
+fn id() -> TransactionalId {
+    TransactionalId("writer".into())
+}
+
+async fn begin(peer: &mut Peer, number: u64) -> Result<Producer, Code> {
+    let producer = peer.init(Some(id())).await?;
+    peer.add_partitions(id(), producer, &[PLACE]).await?;
+    peer.produce(PLACE, producer, 0, number).await?;
+    Ok(producer)
+}
+
+fn write(stage: &mut Stage, number: u64) -> Outcome {
+    ask(stage, "write a record", move |mut peer| async move {
+        let producer = peer.init(None).await.map_err(told)?;
+        peer.produce(PLACE, producer, 0, number).await.map_err(told)
+    })
+}
+
+fn expect(stage: &mut Stage, offset: i64, expected: &[u64]) -> Outcome {
+    let read = move |mut peer: Peer| async move { peer.read_all(PLACE, offset).await.map_err(told) };
+    match ask(stage, "no transaction is open", read)? {
+        found if found == expected => Ok(()),
+        found => Err(format!("from offset {offset}, the partition has {found:?} instead of {expected:?}")),
+    }
+}
