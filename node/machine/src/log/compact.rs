@@ -2,8 +2,8 @@
 //!
 //! One cursor indexes keys, and marks the message that each replaces as removed. A second one follows it and
 //! marks tombstones. A chunk of which half is marked is replaced by the stretches that remain, at their
-//! positions. Compaction waits for open transactions, and for every subscription to reach a message. One that
-//! a subscription still holds, for example as parked, is only marked, and keeps its chunk.
+//! positions. Compaction waits for open transactions, and for every subscription to finish or park a
+//! message. A parked one is only marked, and keeps its chunk.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +16,7 @@ use crate::limits::{RETAIN_RECHECK_MS, SPARED_NEAR_QUOTA_MS};
 use crate::message::{DELAYED, EXPIRES, IDENTIFIED, KEYED, PRIORITISED, RecordFields};
 use crate::quotas;
 use crate::store::{Read, Store, StoreError};
+use crate::subs::runs::{self, State};
 use crate::subs::{chunks, sweep};
 use crate::tables::chunk::{self, Chunk, Columns};
 use crate::tables::hash::hash_of;
@@ -29,6 +30,8 @@ use crate::versions::JOINS;
 const STEP_MESSAGES: u64 = 256;
 /// How often compaction looks whether a subscription has finished with a chunk.
 const BLOCKED_RETRY_MS: u64 = 10_000;
+/// Bounds the work of a step. It is more than one subscription can have in a chunk.
+const PARKED_RUNS_MAX: u64 = 4096;
 
 enum Progress {
     Made,
@@ -122,9 +125,19 @@ fn awaits_subscription<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk)
     if tx.version < JOINS {
         return chunks::is_needed(tx, id, chunk);
     }
+    let mut parked_runs = 0;
     for sub in tx.queue(id)?.subs.clone() {
-        if tx.sub(SubId { queue: id, sub })?.cursor < chunk.end() {
+        let sub = SubId { queue: id, sub };
+        if tx.sub(sub)?.cursor < chunk.end() {
             return Ok(true);
+        }
+        let mut end = chunk.end();
+        while let Some(run) = runs::before(&tx.rows, sub, end)?.filter(|run| run.end() > chunk.first) {
+            parked_runs += 1;
+            if run.state != State::Parked || parked_runs > PARKED_RUNS_MAX {
+                return Ok(true);
+            }
+            end = run.first;
         }
     }
     Ok(false)

@@ -254,29 +254,24 @@ fn large_batches_supersede_each_other_before_a_tick_has_run() {
 }
 
 #[test]
-fn unfinished_record_keeps_only_its_own_batch_from_compaction() {
-    for is_parked in [true, false] {
-        let mut world = World::with_log(compacted());
-        let settings = Settings { order: Order::None.into(), ..Settings::default() };
-        world.ok(CreateSub { settings, ..subscribe("default") });
-        (0..4).for_each(|_| drop(world.ok(append(&large("a"), None))));
-        world.ok(attach(LOG, 1, 4));
-        let got = world.got();
-        if is_parked {
-            world.settle_one(got[0], Outcome::Park);
-        }
-        got[1..].iter().for_each(|one| world.settle_one(*one, Outcome::Ack));
-        world.pass(LAG_MS);
-        assert_eq!((offsets(&world), chunks(&world)), (vec![3], 2));
-        let (held, _) = read::peek(&world.store, "", LOG, "", 0, 9, None).expect("it exists");
-        assert!(held.into_iter().map(|it| decode(it.message)).eq(large("a")));
+fn compaction_waits_for_a_leased_record_but_not_for_a_parked_one() {
+    let mut world = World::with_log(compacted());
+    let settings = Settings { order: Order::None.into(), ..Settings::default() };
+    world.ok(CreateSub { settings, ..subscribe("default") });
+    (0..4).for_each(|_| drop(world.ok(append(&large("a"), None))));
+    world.ok(attach(LOG, 1, 4));
+    let got = world.got();
+    got[1..].iter().for_each(|one| world.settle_one(*one, Outcome::Ack));
+    world.pass(LAG_MS);
+    assert_eq!(offsets(&world), [0, 1, 2, 3]);
 
-        if is_parked {
-            world.ok(DeleteSub { queue: LOG.into(), name: "default".into(), ..DeleteSub::default() });
-        } else {
-            world.settle_one(got[0], Outcome::Ack);
-        }
-        world.pass(0);
-        assert_eq!(chunks(&world), 1);
-    }
+    world.settle_one(got[0], Outcome::Park);
+    world.pass(TOMBSTONE_MS);
+    assert_eq!((offsets(&world), chunks(&world)), (vec![3], 2));
+    let (parked, _) = read::peek(&world.store, "", LOG, "", 0, 9, None).expect("it exists");
+    assert!(parked.into_iter().map(|it| decode(it.message)).eq(large("a")));
+
+    world.ok(DeleteSub { queue: LOG.into(), name: "default".into(), ..DeleteSub::default() });
+    world.pass(0);
+    assert_eq!(chunks(&world), 1);
 }
