@@ -275,3 +275,15 @@ fn compaction_waits_for_a_leased_record_but_not_for_a_parked_one() {
     world.pass(0);
     assert_eq!(chunks(&world), 1);
 }
+
+#[test]
+fn new_subscription_of_a_compacted_log_starts_after_what_retention_has_passed() {
+    let mut world = World::with_log(LogSettings { retention_ms: LAG_MS, ..compacted() });
+    world.ok(subscribe("old"));
+    world.append(&large("a"), None);
+    world.pass(LAG_MS);
+    world.append(&large("b"), None);
+    world.ok(subscribe("new"));
+    let length = |name| read::peek(&world.store, "", LOG, name, 0, 9, None).expect("it exists").0.len();
+    assert_eq!([length("old"), length("new")], [2, 1]);
+}
