@@ -107,11 +107,13 @@ def test_a_throttled_producer_that_has_given_up_stores_only_what_needs_no_answer
     tenant.create("t")
     link = tenant.connect()
     link.send_batch("t", batch(*numbers(400)))
+    link.send("Metadata", 1, topics=[])
     link.send_batch("t", batch(b"unconfirmed"), acks=0)
-    link.send_batch("t", batch(b"stale"))
+    for _ in range(4):
+        link.send_batch("t", batch(b"stale" * 100_000))
     link.socket.shutdown(socket.SHUT_WR)
-    while link.socket.recv(4096):
-        pass
+    link.receive()
+    assert link.socket.recv(4096) == b"", "an answer would reset the connection"
     assert records(tenant.link.fetch("t", 400)) == [(400, b"unconfirmed")]
 
 

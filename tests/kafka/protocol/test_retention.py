@@ -147,10 +147,12 @@ def test_a_refused_topic_is_not_created_automatically(tenant):
     assert ask(tenant.link, "t") == Code.NONE
 
 
-def test_a_refused_topic_does_not_keep_its_namespace(tenant):
+def test_a_refused_topic_is_deleted_with_its_namespace(tenant):
     assert creation(tenant.link, "t", config={"no.such.setting": 1}).error_code == Code.INVALID_CONFIG
     tenant.cluster.http("DELETE", f"namespaces/{tenant.name}")
-    assert tenant.name not in [it["name"] for it in tenant.cluster.http("GET", "namespaces")["namespaces"]]
+    tenant.cluster.http("PUT", f"namespaces/{tenant.name}", {})
+    link = tenant.connect()
+    until("automatic creation", lambda: ask(link, "t") == Code.NONE)
 
 
 def test_a_refused_topic_stays_withheld_after_a_restart(start):

@@ -9,7 +9,10 @@ use quorate_node::service::logs::Gateway as Callable;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::cluster::brokers::{self, Brokers};
-use crate::limits::{REQUEST_BUDGET_BYTES, RESPONSE_BUDGET_BYTES, UPLOAD_BUDGET_BYTES, WAITING_BUDGET_BYTES};
+use crate::limits::{
+    READ_AHEAD_BUDGET_BYTES, REQUEST_BUDGET_BYTES, RESPONSE_BUDGET_BYTES, UPLOAD_BUDGET_BYTES,
+    WAITING_BUDGET_BYTES,
+};
 use crate::{connection, groups, topics, transactions};
 
 const PATTERN_THREADS: usize = 2;
@@ -45,6 +48,7 @@ pub(crate) struct Shared {
     pub(crate) requests: Budget,
     pub(crate) uploads: Budget,
     pub(crate) waiting: Budget,
+    pub(crate) read_ahead: Budget,
     pub(crate) responses: Budget,
     /// The threads that may compress, decompress or encode a large response at once.
     pub(crate) threads: Budget,
@@ -73,6 +77,7 @@ impl Gateway {
             requests: Budget::new(REQUEST_BUDGET_BYTES),
             uploads: Budget::new(UPLOAD_BUDGET_BYTES),
             waiting: Budget::new(WAITING_BUDGET_BYTES),
+            read_ahead: Budget::new(READ_AHEAD_BUDGET_BYTES),
             responses: Budget::new(RESPONSE_BUDGET_BYTES),
             threads: Budget::new(tokio::runtime::Handle::current().metrics().num_workers().max(2)),
             pattern_threads: Budget::new(PATTERN_THREADS),

@@ -16,6 +16,8 @@ pub const REQUEST_BUDGET_BYTES: usize = 256 << 20;
 pub const WAITING_BUDGET_BYTES: usize = 512 << 20;
 /// The same for requests other than Produce, while their bytes arrive.
 pub const UPLOAD_BUDGET_BYTES: usize = 64 << 20;
+/// The same for what throttled connections have sent during their pauses.
+pub const READ_AHEAD_BUDGET_BYTES: usize = 128 << 20;
 /// The same for responses, except those of the send budget.
 pub const RESPONSE_BUDGET_BYTES: usize = 256 << 20;
 /// What one request may take of that.

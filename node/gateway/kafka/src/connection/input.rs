@@ -1,44 +1,57 @@
 //! Reads a connection, and notices during a pause that the client has closed it.
 
+use std::collections::VecDeque;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::BytesMut;
 use quorate_budget::{Permit, Share};
-use tokio::io::{AsyncRead, AsyncReadExt as _, BufReader, ReadBuf};
+use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader, ReadBuf};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// The end is noticed only behind less than this.
-const AHEAD_BYTES_MAX: usize = 1 << 20;
+const BLOCK_BYTES: usize = 32 << 10;
+/// The end is noticed only behind fewer blocks. They hold more than the socket buffers of both sides.
+const BLOCKS_MAX: usize = 512;
 
 pub(super) struct Input<R> {
     source: BufReader<R>,
-    ahead: BytesMut,
-    memory: Option<Permit>,
+    /// What was read during pauses. No block is empty.
+    ahead: VecDeque<(BytesMut, Permit)>,
 }
 
 impl<R: AsyncRead + Unpin> Input<R> {
     pub(super) fn new(source: R) -> Self {
-        Self { source: BufReader::new(source), ahead: BytesMut::new(), memory: None }
+        Self { source: BufReader::new(source), ahead: VecDeque::new() }
     }
 
     /// Returns whether the client has closed the connection. What it has sent can still be read.
     pub(super) async fn pause(&mut self, duration: Duration, budget: &Share) -> bool {
         let deadline = Instant::now() + duration;
-        self.memory = self.memory.take().or_else(|| budget.try_acquire(AHEAD_BYTES_MAX));
-        let find_end = async {
-            while self.memory.is_some() && self.ahead.len() < AHEAD_BYTES_MAX {
-                let mut rest = (&mut self.source).take((AHEAD_BYTES_MAX - self.ahead.len()) as u64);
-                if !matches!(rest.read_buf(&mut self.ahead).await, Ok(1..)) {
-                    return true;
-                }
-            }
-            false
-        };
-        let is_closed = timeout_at(deadline, find_end).await.unwrap_or(false);
+        let is_closed = timeout_at(deadline, self.find_end(budget)).await.unwrap_or(false);
         sleep_until(deadline).await;
         is_closed
+    }
+
+    async fn find_end(&mut self, budget: &Share) -> bool {
+        while let Ok(bytes @ [_, ..]) = self.source.fill_buf().await {
+            let length = bytes.len();
+            if let Some((last, _)) = self.ahead.back_mut()
+                && last.len() + length <= last.capacity()
+            {
+                last.extend_from_slice(bytes);
+            } else if self.ahead.len() < BLOCKS_MAX
+                && let Some(permit) = budget.try_acquire(BLOCK_BYTES)
+            {
+                let mut block = BytesMut::with_capacity(BLOCK_BYTES);
+                block.extend_from_slice(bytes);
+                self.ahead.push_back((block, permit));
+            } else {
+                return false;
+            }
+            self.source.consume(length);
+        }
+        true
     }
 }
 
@@ -48,14 +61,37 @@ impl<R: AsyncRead + Unpin> AsyncRead for Input<R> {
         cx: &mut Context<'_>,
         to: &mut ReadBuf<'_>,
     ) -> Poll<std::io::Result<()>> {
-        if self.ahead.is_empty() {
-            if self.memory.take().is_some() {
-                self.ahead = BytesMut::new();
-            }
+        let Some((block, _)) = self.ahead.front_mut() else {
             return Pin::new(&mut self.source).poll_read(cx, to);
+        };
+        to.put_slice(&block.split_to(block.len().min(to.remaining())));
+        if block.is_empty() {
+            self.ahead.pop_front();
         }
-        let length = self.ahead.len().min(to.remaining());
-        to.put_slice(&self.ahead.split_to(length));
         Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_budget::Budget;
+    use tokio::io::AsyncReadExt as _;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn pause_takes_memory_only_for_what_it_reads_and_keeps_every_byte() {
+        let budget = Budget::new(64 << 20);
+        for (length, held, finds_end) in [(0, 0, true), (3 << 20, 3 << 20, true), (17 << 20, 16 << 20, false)]
+        {
+            let sent = Vec::from_iter((0..251).cycle().take(length));
+            let mut input = Input::new(&sent[..]);
+            assert_eq!(input.pause(Duration::from_secs(1), &budget.share("shop")).await, finds_end);
+            assert_eq!(budget.used(), held);
+            let mut read = Vec::new();
+            input.read_to_end(&mut read).await.unwrap();
+            assert!(read == sent);
+            assert_eq!(budget.used(), 0);
+        }
     }
 }

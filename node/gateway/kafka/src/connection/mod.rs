@@ -118,7 +118,7 @@ impl Connection {
         drop(caller);
         self.responses.send((response, busy)).await.ok()?;
         if !pause.is_zero() {
-            let budget = self.gateway.waiting.share(self.authentication.owner().unwrap_or_default());
+            let budget = self.gateway.read_ahead.share(self.authentication.owner().unwrap_or_default());
             if from.pause(pause, &budget).await {
                 self.peer.is_gone.store(true, Ordering::Relaxed);
             }

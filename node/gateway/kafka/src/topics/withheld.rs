@@ -1,5 +1,5 @@
-//! The topics that are not created automatically for a while. A refusal is also stored for the next leader,
-//! if the quota allows that.
+//! The topics that are not created automatically for a while. A refusal is stored in the namespace, or in
+//! memory if that fails.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -68,18 +68,19 @@ fn key(topic: &str) -> String {
     REFUSED_TOPIC_PREFIX.to_owned() + &ledger::hashed(topic)
 }
 
-async fn write(caller: &Caller, context: &Context, put: Put) {
+async fn write(caller: &Caller, context: &Context, put: Put) -> bool {
     let write = LedgerWrite { needs_space: !put.delete, puts: vec![put], ..LedgerWrite::default() };
-    drop(caller.service().write_ledger(context, write).await);
+    caller.service().write_ledger(context, write).await.is_ok()
 }
 
 pub(super) async fn refuse(caller: &Caller, topic: &str) {
-    caller.gateway.withheld.add(&caller.login.namespace, topic, Why::Refused);
     if let Ok(context) = caller.home().await
         && caller.service().deletes_refused_topics(&context)
+        && write(caller, &context, Put { key: key(topic), ttl_ms: REFUSED_MS, ..Put::default() }).await
     {
-        write(caller, &context, Put { key: key(topic), ttl_ms: REFUSED_MS, ..Put::default() }).await;
+        return;
     }
+    caller.gateway.withheld.add(&caller.login.namespace, topic, Why::Refused);
 }
 
 /// The topic has been created after all.

@@ -19,6 +19,7 @@ use quorate_node::service::Context;
 use quorate_node::service::access::Need;
 use quorate_node::service::logs::LedgerWrite;
 use quorate_terms::partitions::bind;
+use twox_hash::XxHash3_64;
 
 use super::{Partition, Phase, Transaction, stalls};
 use crate::caller::{self, Caller, permit_key};
@@ -94,12 +95,19 @@ impl Transaction {
     }
 }
 
+/// It keeps producer ids exact in JavaScript.
+const FIRST_PRODUCER_MAX: u64 = 1 << 50;
+
 /// The versions of a namespace's KV never repeat, also after a restore. Deleting an absent key takes one.
 async fn new_producer(caller: &Caller, context: &Context) -> Result<i64, Fault> {
     let puts = vec![Put { key: ledger::prefix("producer"), delete: true, ..Put::default() }];
     let version =
         caller.service().write_ledger(context, LedgerWrite { puts, ..LedgerWrite::default() }).await?;
-    Ok(version.cast_signed())
+    // Before format version 7, a data shard that is created again after a restore repeats its versions.
+    let catalogue = caller.service().directory().catalogue();
+    let identity =
+        catalogue.layout.shard(context.shard()).map_or(0, |shard| XxHash3_64::oneshot(&shard.cluster_id));
+    Ok((version + identity % FIRST_PRODUCER_MAX).cast_signed())
 }
 
 pub(crate) async fn init_producer_id(
