@@ -239,7 +239,14 @@ impl Faults {
     /// that may come back.
     pub(crate) fn heal(&mut self, world: &mut World, history: &History) {
         history.note("all faults end");
+        let is_stranded = Vec::from_iter(world.nodes.iter().map(|node| node.is_stranded()));
         self.end(world, history, |_| true);
+        for node in (0..world.nodes.len()).filter(|node| is_stranded[*node]) {
+            history.note(format!("{} is restarted with the new addresses", world.nodes[node].name()));
+            self.ledger.keep_down(node);
+            world.crash(node, crate::disk::Loss::Nothing);
+            self.ledger.let_up(world, node);
+        }
         self.healed = true;
         assert!(world.net.is_whole(), "a fault left a link as it was not before");
         for node in &world.nodes {

@@ -73,6 +73,8 @@ pub(crate) struct NodeHost {
     stop: RefCell<Rc<Notify>>,
     orders: RefCell<Option<mpsc::UnboundedSender<Order>>>,
     reach: Arc<Reach>,
+    /// The other members in this life's `--bootstrap`, with their ports.
+    listed: RefCell<Vec<(usize, u16)>>,
 }
 
 impl NodeHost {
@@ -109,6 +111,7 @@ impl NodeHost {
             stop: RefCell::default(),
             orders: RefCell::default(),
             reach,
+            listed: RefCell::default(),
         })
     }
 
@@ -203,6 +206,13 @@ impl NodeHost {
         }
     }
 
+    /// Whether it still waits to join, and every address that it was given is out of date.
+    pub(crate) fn is_stranded(&self) -> bool {
+        let listed = self.listed.borrow();
+        let has_moved = |(id, port): &(usize, u16)| self.reach.ports(*id).1 != *port;
+        self.phase() == Phase::Starting && !listed.is_empty() && listed.iter().all(has_moved)
+    }
+
     /// From its next start on it has other addresses.
     pub(crate) fn relocate(&self) {
         self.reach.relocate(self.id);
@@ -275,6 +285,7 @@ impl NodeHost {
         *self.fatal.lock() = None;
         *self.stop.borrow_mut() = Rc::default();
         *self.phase.borrow_mut() = Phase::Starting;
+        self.listed.take();
         true
     }
 
@@ -386,6 +397,9 @@ impl NodeHost {
         let (clients, peers) = self.reach.ports(self.id);
         let listed = |id| (node_name(id), format!("{}:{}", node_name(id), self.reach.ports(id).1));
         let members = self.options.voters_max.unwrap_or(self.options.nodes);
+        self.listed.replace(
+            (0..members).filter(|id| *id != self.id).map(|id| (id, self.reach.ports(id).1)).collect(),
+        );
         let config = Config {
             client_addr: format!("0.0.0.0:{clients}"),
             peer_addr: format!("0.0.0.0:{peers}"),
