@@ -11,6 +11,8 @@ use super::{Context, Service};
 
 /// A member that is to let others lead answers when another one does, or when it has waited long enough.
 const DRAIN_TIMEOUT: Duration = HAND_OVER_TIMEOUT.saturating_add(Duration::from_secs(1));
+/// How long a follower may answer after the majority.
+const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 const REPORT_POLL: Duration = Duration::from_millis(20);
 
 impl Service {
@@ -56,7 +58,10 @@ impl Service {
             return Err(Unfit::new(&peer.name, "is not a voter yet: it is still catching up").into());
         }
         // A new leader may not have heard from its followers yet.
-        let deadline = Instant::now() + HAND_OVER_TIMEOUT;
+        if why_unfit(&shard.replica, *id).is_some() {
+            let _ = shard.replica.read_barrier(HAND_OVER_TIMEOUT).await;
+        }
+        let deadline = Instant::now() + REPORT_TIMEOUT;
         while let Some(why) = why_unfit(&shard.replica, *id) {
             shard.check_leader()?;
             if Instant::now() >= deadline {

@@ -65,13 +65,24 @@ async fn forgotten(client: &Client, only: Option<&str>) -> Vec<(String, String)>
                 own.map_or_else(|| "none of them".into(), |count| format!("only {}", count.max(1)))
             );
             let is_wanted = only.is_none_or(|only| only == name);
+            (is_wanted && own.unwrap_or(0) < other.partitions).then_some((what, own))
+        };
+        let mut found = Vec::new();
+        for other in &theirs {
+            let Some((what, own)) = differing(other) else { continue };
+            let name = &other.queue.name;
             let mut action = repair(name, own);
-            if other.is_topic && own.is_none() {
+            // The repair adds a subscription, which would keep a topic's records for ever.
+            if other.is_topic
+                && own.is_none()
+                && let Ok(subs) = client.partition(number).subscriptions(name).list().await
+                && subs.iter().all(|sub| sub.name != "default")
+            {
                 action += &format!(", then `quorate sub delete {} default`", quoted(name));
             }
-            (is_wanted && own.unwrap_or(0) < other.partitions).then_some((what, action))
-        };
-        Some(theirs.iter().filter_map(differing).collect())
+            found.push((what, action));
+        }
+        Some(found)
     };
     timeout(LOOKUP_MAX, look).await.ok().flatten().unwrap_or_default()
 }

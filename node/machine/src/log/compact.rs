@@ -134,7 +134,8 @@ fn awaits_subscription<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk)
         let mut end = chunk.end();
         while let Some(run) = runs::before(&tx.rows, sub, end)?.filter(|run| run.end() > chunk.first) {
             parked_runs += 1;
-            if run.state != State::Parked || parked_runs > PARKED_RUNS_MAX {
+            // A waiting message is parked with its key, or follows one that compaction waits for.
+            if !matches!(run.state, State::Parked | State::Waiting) || parked_runs > PARKED_RUNS_MAX {
                 return Ok(true);
             }
             end = run.first;
@@ -190,6 +191,10 @@ fn purge<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, settings: Compaction) -> Res
         let due_ms = info.indexed_at_ms.saturating_add(settings.tombstone_ms);
         if due_ms > tx.now_ms {
             return Ok(Progress::WaitsUntil(due_ms));
+        }
+        // A subscription that has parked a tombstone must still find it after a seek.
+        if tx.version >= JOINS && chunks::is_needed(tx, id, &chunk)? {
+            return Ok(Progress::WaitsUntil(tx.now_ms.saturating_add(BLOCKED_RETRY_MS)));
         }
         let mut tombstones = keys(&tx.rows, id, &chunk, chunk.first..chunk.end())?;
         tombstones.retain(|(position, _, is_one)| *is_one && !info.is_removed(position - chunk.first));

@@ -13,7 +13,6 @@ use crate::subs::{filter, forward, scan};
 use crate::tables::row::{self, Sub};
 use crate::tables::{QueueId, SubId, chunk, key};
 use crate::tx::Tx;
-use crate::versions::JOINS;
 use crate::work::Kind;
 use crate::{quotas, settings};
 
@@ -37,14 +36,7 @@ pub(crate) fn create_sub<S: Store>(tx: &mut Tx<'_, S>, command: &CreateSub) -> D
         let limit = SUBSCRIPTIONS_MAX as u64;
         return Err(Refusal::LimitReached { what: "subscriptions of a queue", limit }.into());
     }
-    let mut start = position_of(tx, queue, &command.start)?;
-    if tx.version >= JOINS && command.start.kind() != StartKind::Position {
-        // Another subscription may keep older records, whose successors retention has deleted.
-        let row = tx.queue(queue)?;
-        if row.log.is_some_and(|log| log.compaction.is_some()) {
-            start = start.max(row.passed_to.min(row.stable_end()));
-        }
-    }
+    let start = position_of(tx, queue, &command.start)?;
     let counts = tx.namespace(queue.namespace)?;
     quotas::check("subscriptions", counts.subscriptions + 1, counts.quotas().subscriptions)?;
     counts.subscriptions += 1;

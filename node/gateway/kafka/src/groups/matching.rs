@@ -114,7 +114,8 @@ fn compile(pattern: &str, sizes: &[(usize, usize)]) -> Result<(Regex, usize), Fa
     let mut problem = "the pattern is too long".to_owned();
     for (bytes, steps) in sizes.iter().copied().filter(|_| pattern.len() <= PATTERN_BYTES_MAX) {
         let build = |text: &str| RegexBuilder::new(text).size_limit(bytes).build();
-        let plain = without_quotes(pattern);
+        // librdkafka puts each of its patterns in a group, and captures take memory.
+        let plain = without_quotes(pattern).replace("|(^", "|(?:^");
         // The anchors' group would balance the parentheses of `a)|(b`.
         match build(&plain).and_then(|_| build(&format!("^(?:{plain})$"))) {
             // Matching keeps the places of all groups for each state.
@@ -151,6 +152,13 @@ fn without_quotes(mut pattern: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn hundreds_of_patterns_from_librdkafka_are_accepted() {
+        let each = Vec::from_iter((0..500).map(|nth| format!("(^service-{nth}-events.*)")));
+        let (regex, _) = super::compile(&each.join("|"), &super::SIZES).unwrap();
+        assert!(regex.is_match("service-499-events") && !regex.is_match("service-500-events"));
+    }
+
     #[test]
     fn unbalanced_parentheses_are_refused() {
         assert!(super::compile("(a)|(b)", &super::SIZES).is_ok());

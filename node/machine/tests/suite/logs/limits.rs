@@ -1,8 +1,8 @@
 //! What counts towards a log's retention, its compaction and its namespace's quota.
 
 use quorate_machine::command::{
-    Batch, CreateQueue, DeleteQueue, DeleteSub, OnFull, Order, Outcome, PutNamespace, QueueSettings, Quotas,
-    Retain, Settings,
+    Batch, CreateQueue, DeleteQueue, DeleteSub, OnExhausted, OnFull, Order, Outcome, PutNamespace,
+    QueueSettings, Quotas, Retain, Settings,
 };
 use quorate_machine::limits::{
     APPEND_INDEXED_MESSAGES_MAX, APPENDER_BYTES, APPENDER_TTL_MS, APPENDERS_RESERVE_BYTES, KV_RESERVE_BYTES,
@@ -277,13 +277,19 @@ fn compaction_waits_for_a_leased_record_but_not_for_a_parked_one() {
 }
 
 #[test]
-fn new_subscription_of_a_compacted_log_starts_after_what_retention_has_passed() {
-    let mut world = World::with_log(LogSettings { retention_ms: LAG_MS, ..compacted() });
-    world.ok(subscribe("old"));
-    world.append(&large("a"), None);
-    world.pass(LAG_MS);
-    world.append(&large("b"), None);
-    world.ok(subscribe("new"));
-    let length = |name| read::peek(&world.store, "", LOG, name, 0, 9, None).expect("it exists").0.len();
-    assert_eq!([length("old"), length("new")], [2, 1]);
+fn compaction_passes_a_parked_key_and_keeps_its_tombstone() {
+    let mut world = World::with_log(compacted());
+    let on_exhausted = OnExhausted::ParkKey.into();
+    let settings =
+        Settings { order: Order::Key.into(), max_attempts: 1, on_exhausted, ..Settings::default() };
+    world.ok(CreateSub { settings, ..subscribe("default") });
+    for one in [record("a", "bad"), ("a".into(), None), record("b", "old"), record("b", "new")] {
+        world.append(&[one], None);
+    }
+    world.ok(attach(LOG, 1, 1));
+    for outcome in [Outcome::Park, Outcome::Ack, Outcome::Ack] {
+        world.settle_one(world.got()[0], outcome);
+    }
+    (0..2).for_each(|_| world.pass(TOMBSTONE_MS));
+    assert_eq!(offsets(&world), [1, 3]);
 }
