@@ -1,7 +1,7 @@
 """Topics with partitions outside shard 0, and the outage or loss of their shard."""
 
 import shutil
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 
 import pytest
 from conformance.harness.common import until
@@ -157,21 +157,38 @@ def test_a_restore_fences_producers_that_started_after_the_backup(start, tmp_pat
         assert Transaction(link, "job", "t").by[0] != later[0].by[0]
 
 
+@contextmanager
+def lost_in_shard_0(cluster, tmp_path):
+    [member] = cluster.nodes
+    member.kill()
+    shutil.copytree(member.data, tmp_path / "earlier")
+    member.start([member])
+    cluster.heal()
+    yield
+    member.kill()
+    shutil.rmtree(member.data)
+    shutil.copytree(tmp_path / "earlier", member.data)
+    member.start([member])
+
+
 def test_a_data_node_ends_a_transaction_that_its_coordinator_has_lost(split, tmp_path):
     def is_decided(node):
         with Link(node.address) as link:
             return link.fetch("t", committed=True, partition=1).last_stable_offset == 1
 
     cluster, data_nodes = split
-    [member] = cluster.nodes
-    member.kill()
-    shutil.copytree(member.data, tmp_path / "earlier")
-    member.start([member])
-    cluster.heal()
-    with Link(member.address) as link:
+    with lost_in_shard_0(cluster, tmp_path), Link(cluster.bootstrap) as link:
         open_in_data_shard(link, data_nodes, "lost")
-    member.kill()
-    shutil.rmtree(member.data)
-    shutil.copytree(tmp_path / "earlier", member.data)
-    member.start([member])
     until("the abort", lambda: any(map(is_decided, data_nodes)))
+
+
+def test_the_repair_of_a_lost_topic_deletes_no_subscription_of_its_own(split, tmp_path):
+    cluster, _ = split
+    with lost_in_shard_0(cluster, tmp_path):
+        for name in ("plain", "worked"):
+            create(cluster.bootstrap, 2, name=name)
+        cluster.cli("sub", "create", "worked", "default", "--timeout=60s")
+    advice = until("the advice", lambda: "plain" in (text := cluster.run("queue", "list").stderr) and text)
+    assert "sub delete plain default" in advice
+    assert "queue create worked" in advice
+    assert "sub delete worked" not in advice
