@@ -393,13 +393,16 @@ impl NodeHost {
         ended
     }
 
+    fn remember_list(&self, members: usize) {
+        let others = (0..members).filter(|id| *id != self.id);
+        self.listed.replace(others.map(|id| (id, self.reach.ports(id).1)).collect());
+    }
+
     fn parts(&self) -> (Config, Components) {
         let (clients, peers) = self.reach.ports(self.id);
         let listed = |id| (node_name(id), format!("{}:{}", node_name(id), self.reach.ports(id).1));
         let members = self.options.voters_max.unwrap_or(self.options.nodes);
-        self.listed.replace(
-            (0..members).filter(|id| *id != self.id).map(|id| (id, self.reach.ports(id).1)).collect(),
-        );
+        self.remember_list(members);
         let config = Config {
             client_addr: format!("0.0.0.0:{clients}"),
             peer_addr: format!("0.0.0.0:{peers}"),
