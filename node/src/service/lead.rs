@@ -43,6 +43,11 @@ impl Service {
         if to.is_empty() && !instead_of.is_empty() && instead_of != me.name {
             return Ok(me.name.clone());
         }
+        // A new leader may not have heard from its followers yet.
+        if to.is_empty() && shard.replica.successor().is_none() {
+            let _ = shard.replica.read_barrier(HAND_OVER_TIMEOUT).await;
+            shard.check_leader()?;
+        }
         let membership = shard.replica.membership();
         let successor = match to {
             "" => shard.replica.successor().and_then(|id| membership.members.iter().find(|m| m.id == id)),
@@ -57,7 +62,6 @@ impl Service {
         if !membership.is_voter(*id) {
             return Err(Unfit::new(&peer.name, "is not a voter yet: it is still catching up").into());
         }
-        // A new leader may not have heard from its followers yet.
         if why_unfit(&shard.replica, *id).is_some() {
             let _ = shard.replica.read_barrier(HAND_OVER_TIMEOUT).await;
         }
