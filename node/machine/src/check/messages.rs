@@ -86,6 +86,9 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Que
             let run = runs::before(store, sub, end).map_err(failed)?;
             needed |= view.subs[&sub].cursor < end || run.is_some_and(|run| run.end() > chunk.first);
         }
+        // Compaction deletes it, at its timer or after the open transaction.
+        needed |=
+            queue.log.is_some_and(|log| log.has_yet_to_index(end) && (log.due_ms, log.undecided) != (0, 0));
         ensure(needed, || format!("{id:?}: orphaned message block at {}", chunk.first))?;
         let swept = store.get(&key::garbage_retain(id)).map_err(failed)?.is_some();
         ensure(kept || queue.settings.retain.until_done || swept, || {

@@ -3,7 +3,8 @@
 //! One cursor indexes keys, and marks the message that each replaces as removed. A second one follows it and
 //! marks tombstones. A chunk of which half is marked is replaced by the stretches that remain, at their
 //! positions. Compaction waits for open transactions, and for every subscription to finish or park a
-//! message. A parked one is only marked, and keeps its chunk.
+//! message. A parked one is only marked, and keeps its chunk. Retention waits until the chunks after a kept
+//! one are indexed; otherwise a replaced message could outlive its replacement.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +31,7 @@ use crate::versions::JOINS;
 const STEP_MESSAGES: u64 = 256;
 /// How often compaction looks whether a subscription has finished with a chunk.
 const BLOCKED_RETRY_MS: u64 = 10_000;
-/// Bounds the work of a step. It is more than one subscription can have in a chunk.
+/// The most runs that a step reads, in all subscriptions together.
 const PARKED_RUNS_MAX: u64 = 4096;
 
 enum Progress {
@@ -78,24 +79,29 @@ fn index<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, settings: Compaction) -> Res
     let Some(chunk) = next.filter(|it| log.undecided == 0 || it.first < log.undecided) else {
         return Ok(Progress::Idle);
     };
+    let is_expired = tx.version >= JOINS && chunk.end() <= tx.queue(id)?.kept_from;
+    if is_expired && chunks::unneeded(tx, id, &chunk)? && !must_index(tx, id, &chunk)? {
+        chunks::delete(tx, id, &chunk)?;
+        return Ok(Progress::Made);
+    }
     let due_ms = chunk.published_at_ms().saturating_add(settings.lag_ms);
-    if due_ms > tx.now_ms {
+    if due_ms > tx.now_ms && !is_expired {
         return Ok(Progress::WaitsUntil(due_ms));
     }
-    if awaits_subscription(tx, id, &chunk)? {
+    let from = log.indexed_to.max(chunk.first);
+    let Some(mut to) = step_end(tx, id, &chunk, from)? else {
         return Ok(Progress::WaitsUntil(tx.now_ms.saturating_add(BLOCKED_RETRY_MS)));
-    }
+    };
     let Hidden { mut info, is_aborted, .. } = Hidden::of(&tx.rows, id, true, &chunk)?;
     let due_ms = chunk.published_at_ms().saturating_add(spared_for_ms(tx, id, &chunk, &info)?);
-    if due_ms > tx.now_ms {
+    if due_ms > tx.now_ms && !is_expired {
         // The namespace may fill up meanwhile. All logs check at the same time, so they share an entry.
         let recheck_ms = (tx.now_ms - tx.now_ms % RETAIN_RECHECK_MS).saturating_add(RETAIN_RECHECK_MS);
         return Ok(Progress::WaitsUntil(due_ms.min(recheck_ms)));
     }
-    let from = log.indexed_to.max(chunk.first);
-    let (mut to, mut replaced) = (chunk.end().min(from + STEP_MESSAGES), Vec::new());
+    let mut replaced = Vec::new();
     if is_aborted && !planted(Bug::AbortedRecordSupersedes) {
-        if is_last(tx, id, &chunk)? {
+        if is_last(tx, id, &chunk)? && !is_expired {
             return Ok(Progress::Idle);
         }
         to = chunk.end();
@@ -114,40 +120,76 @@ fn index<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, settings: Compaction) -> Res
     state(tx, id)?.indexed_to = to;
     size::add(tx.queue(id)?, &chunk, &info);
     remove(tx, id, &replaced)?;
-    if log.size.is_some() && to == chunk.end() {
+    if is_expired && to == chunk.end() {
+        chunks::collect(tx, id, &chunk)?;
+    } else if log.size.is_some() && to == chunk.end() {
         // Retention now counts it.
         sweep::after_publish(tx, id, &[])?;
     }
     Ok(Progress::Made)
 }
 
-fn awaits_subscription<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -> Result<bool, StoreError> {
-    if tx.version < JOINS {
-        return chunks::is_needed(tx, id, chunk);
+/// The end of the next step in a chunk, or `None` if a subscription has yet to finish or park its messages.
+fn step_end<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    chunk: &Chunk,
+    from: u64,
+) -> Result<Option<u64>, StoreError> {
+    let to = chunk.end().min(from + STEP_MESSAGES);
+    if !chunks::is_needed(tx, id, chunk)? {
+        return Ok(Some(to));
     }
-    let mut parked_runs = 0;
-    for sub in tx.queue(id)?.subs.clone() {
+    if tx.version < JOINS || is_unread(tx, id, chunk)? {
+        return Ok(None);
+    }
+    let subs = tx.queue(id)?.subs.clone();
+    let to = to.min(from + PARKED_RUNS_MAX.div_ceil(subs.len() as u64));
+    for sub in subs {
         let sub = SubId { queue: id, sub };
-        if tx.sub(sub)?.cursor < chunk.end() {
-            return Ok(true);
-        }
-        let mut end = chunk.end();
-        while let Some(run) = runs::before(&tx.rows, sub, end)?.filter(|run| run.end() > chunk.first) {
-            parked_runs += 1;
+        let mut end = to;
+        while let Some(run) = runs::before(&tx.rows, sub, end)?.filter(|run| run.end() > from) {
             // A waiting message is parked with its key, or follows one that compaction waits for.
-            if !matches!(run.state, State::Parked | State::Waiting) || parked_runs > PARKED_RUNS_MAX {
-                return Ok(true);
+            if !matches!(run.state, State::Parked | State::Waiting) {
+                return Ok(None);
             }
             end = run.first;
+        }
+    }
+    Ok(Some(to))
+}
+
+/// Whether some subscription's cursor has yet to pass the chunk.
+fn is_unread<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -> Result<bool, StoreError> {
+    for sub in tx.queue(id)?.subs.clone() {
+        if tx.sub(SubId { queue: id, sub })?.cursor < chunk.end() {
+            return Ok(true);
         }
     }
     Ok(false)
 }
 
-/// Rewrites a chunk that was skipped, once no subscription needs it.
+/// Whether a chunk may still have to replace messages of an older one, so that it cannot be deleted yet.
+pub(crate) fn must_index<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    chunk: &Chunk,
+) -> Result<bool, StoreError> {
+    let is_dirty = tx.queue(id)?.log.is_some_and(|log| log.has_yet_to_index(chunk.end()));
+    Ok(is_dirty
+        && tx.version >= JOINS
+        && chunk::from(&tx.rows, id, 0)?.is_some_and(|oldest| oldest.first < chunk.first))
+}
+
+/// Purges and rewrites a chunk that was skipped, once no subscription needs it.
 pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -> Result<(), StoreError> {
-    let is_indexed = tx.version >= JOINS && tx.queue(id)?.log.is_some_and(|log| chunk.first < log.indexed_to);
-    if is_indexed && is_sparse(chunk, &info(&tx.rows, id, chunk)?) && !chunks::is_needed(tx, id, chunk)? {
+    if tx.version < JOINS {
+        return Ok(());
+    }
+    let Some(log) = tx.queue(id)?.log.filter(|log| chunk.first < log.indexed_to) else { return Ok(()) };
+    let info = info(&tx.rows, id, chunk)?;
+    let has_work = is_sparse(chunk, &info) || info.has_tombstones && chunk.end() <= log.purged_to;
+    if has_work && !chunks::is_needed(tx, id, chunk)? {
         tx.rows.put(&key::log_row(id, LogRow::Sparse, chunk.first), Bytes::new())?;
         wake(tx, id, tx.now_ms)?;
     }
@@ -192,19 +234,33 @@ fn purge<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, settings: Compaction) -> Res
         if due_ms > tx.now_ms {
             return Ok(Progress::WaitsUntil(due_ms));
         }
-        // A subscription that has parked a tombstone must still find it after a seek.
-        if tx.version >= JOINS && chunks::is_needed(tx, id, &chunk)? {
+        // A subscription that has parked a tombstone must still find it after a seek; see `resume`.
+        if tx.version < JOINS || !chunks::is_needed(tx, id, &chunk)? {
+            remove_tombstones(tx, id, &chunk, info)?;
+        } else if is_unread(tx, id, &chunk)? {
             return Ok(Progress::WaitsUntil(tx.now_ms.saturating_add(BLOCKED_RETRY_MS)));
         }
-        let mut tombstones = keys(&tx.rows, id, &chunk, chunk.first..chunk.end())?;
-        tombstones.retain(|(position, _, is_one)| *is_one && !info.is_removed(position - chunk.first));
-        for (_, hash, _) in &tombstones {
-            tx.rows.delete(&key::log_latest(id, *hash))?;
-        }
-        remove(tx, id, &Vec::from_iter(tombstones.iter().map(|it| it.0)))?;
     }
     state(tx, id)?.purged_to = chunk.end();
     Ok(Progress::Made)
+}
+
+fn remove_tombstones<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    chunk: &Chunk,
+    info: LogChunk,
+) -> Result<(), StoreError> {
+    let mut tombstones = keys(&tx.rows, id, chunk, chunk.first..chunk.end())?;
+    tombstones.retain(|(position, _, is_one)| *is_one && !info.is_removed(position - chunk.first));
+    for (_, hash, _) in &tombstones {
+        tx.rows.delete(&key::log_latest(id, *hash))?;
+    }
+    if tx.version >= JOINS {
+        let info = LogChunk { has_tombstones: false, ..info };
+        tx.put_message(&key::log_row(id, LogRow::Chunk, chunk.first), &info)?;
+    }
+    remove(tx, id, &Vec::from_iter(tombstones.iter().map(|it| it.0)))
 }
 
 /// Of the messages that have a key: position, hash of the key, and whether it is a tombstone.
@@ -273,7 +329,7 @@ fn rewrite<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, _: Compaction) -> Result<P
     // Dead letters refer to their original's body.
     let is_referenced = !tx.unsent.is_empty() || tx.has_unsent()? || tx.queue(id)?.pending > 0;
     let is_needed = chunks::is_needed(tx, id, &chunk)?;
-    if is_needed && tx.version >= JOINS && !awaits_subscription(tx, id, &chunk)? {
+    if is_needed && tx.version >= JOINS && !is_unread(tx, id, &chunk)? {
         // It must not delay the others; see `resume`.
         tx.rows.delete(&Key::read(&place)?)?;
         return Ok(Progress::Made);
@@ -284,6 +340,9 @@ fn rewrite<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, _: Compaction) -> Result<P
     tx.rows.delete(&Key::read(&place)?)?;
     if is_empty {
         chunks::delete(tx, id, &chunk)?;
+    } else if tx.version >= JOINS && info.has_tombstones && chunk.end() <= state(tx, id)?.purged_to {
+        remove_tombstones(tx, id, &chunk, info)?;
+        resume(tx, id, &chunk)?;
     } else if !chunk.has(DELAYED | EXPIRES | PRIORITISED | IDENTIFIED) && tx.queue(id)?.ready_limit.is_none()
     {
         // The others have rows that depend on their chunk. They stay until all their messages are removed.

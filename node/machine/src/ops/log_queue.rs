@@ -4,11 +4,14 @@ use super::partition_queue::set_count;
 use super::{create_queue, delete_sub};
 use crate::command::{CreateLog, CreateQueue, LogSettings, PartitionQueue, TrimLog, UpdateLog};
 use crate::error::{Done, Stop};
+use crate::limits::LOST_OFFSETS_MS;
 use crate::log::{self, compact};
 use crate::lookup;
 use crate::names::Name;
+use crate::read::loss_time_ms;
 use crate::reply::{Refusal, Reply};
 use crate::store::{Read, Store, StoreError};
+use crate::subs::skip::skip_lost;
 use crate::subs::sweep;
 use crate::tables::key::LogRow;
 use crate::tables::row::{self, Log};
@@ -29,6 +32,7 @@ pub(crate) fn create_log<S: Store>(tx: &mut Tx<'_, S>, command: &CreateLog) -> D
         let id = lookup::queue(&tx.rows, namespace, name)?;
         delete_sub::remove(tx, lookup::sub(&tx.rows, id, "")?, Name::DEFAULT)?;
         configure(tx, id, settings)?;
+        skip_lost_offsets(tx, id)?;
         if *partitions > 1 {
             let partitions = *partitions;
             set_count(tx, &PartitionQueue { create, partitions, ..PartitionQueue::default() }, (id, 0))?;
@@ -91,4 +95,20 @@ pub(super) fn configure<S: Store>(
         sweep::changed(tx, id)?;
     }
     compact::wake(tx, id, tx.now_ms)
+}
+
+/// Soon after a data loss, a new log may replace a lost one whose consumers are still running. It starts
+/// above their offsets, so that they are out of range instead of silently past its first records.
+pub(super) fn skip_lost_offsets<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(), StoreError> {
+    if tx.version < JOINS {
+        return Ok(());
+    }
+    let start = tx.next_position(id)?;
+    if loss_time_ms(start).is_some_and(|time_ms| tx.now_ms < time_ms + LOST_OFFSETS_MS) {
+        skip_lost(tx, id)?;
+        let log = log::state(tx, id)?;
+        log.base = 1;
+        log.start = start;
+    }
+    Ok(())
 }

@@ -18,8 +18,7 @@ use crate::tables::key::NAMESPACE_DEFAULT;
 use crate::tables::row::{self, Ends, Ids, Namespace, Namespaces};
 use crate::tables::{Key, QueueId, Table, key};
 use crate::tx::Tx;
-use crate::versions::JOINS;
-use crate::versions::OUTBOXES;
+use crate::versions::{JOINS, OUTBOXES};
 use crate::{lookup, read};
 
 pub(crate) fn put_namespace<S: Store>(tx: &mut Tx<'_, S>, command: &PutNamespace) -> Done {

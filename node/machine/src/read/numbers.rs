@@ -31,6 +31,11 @@ pub fn numbers_after_loss(store: &impl Read, wall_ms: u64) -> Result<u64, StoreE
     Ok(if clock_helps { by_clock } else { by_clock.max(highest + LOST_MAX) })
 }
 
+/// About when numbering resumed, if this number was issued after a data loss.
+pub(crate) fn loss_time_ms(number: u64) -> Option<u64> {
+    (number >= LOST_MAX).then_some(number / NUMBERS_PER_MS)
+}
+
 /// No position below this is given out any more. Every recovery raises it. Fails like the store.
 pub fn numbers_from(store: &impl Read) -> Result<u64, StoreError> {
     Ok(row::get::<Ids>(store, &key::ids())?.map_or(0, |ids| ids.numbers_from))

@@ -46,7 +46,15 @@ pub(crate) fn release<S: Store>(
 
 /// Deletes or compacts a chunk that a subscription may have finished.
 pub(crate) fn collect<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: &Chunk) -> Result<(), StoreError> {
-    if unneeded(tx, queue, chunk)? { delete(tx, queue, chunk) } else { compact::resume(tx, queue, chunk) }
+    if unneeded(tx, queue, chunk)? { expire(tx, queue, chunk) } else { compact::resume(tx, queue, chunk) }
+}
+
+/// Deletes an unneeded chunk, or leaves that to compaction if it has to index the chunk first.
+pub(crate) fn expire<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: &Chunk) -> Result<(), StoreError> {
+    if compact::must_index(tx, queue, chunk)? {
+        return compact::wake(tx, queue, tx.now_ms);
+    }
+    delete(tx, queue, chunk)
 }
 
 /// Whether every subscription is done with every message of the chunk, and no bound of what the queue retains

@@ -295,7 +295,7 @@ fn pass<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: &Chunk) -> Result<(
         return Ok(());
     }
     // A subscription that has not looked at it yet will find that it is gone.
-    chunks::delete(tx, queue, chunk)
+    chunks::expire(tx, queue, chunk)
 }
 
 /// Drops messages that are superseded, whose positions ascend, until so many rows are touched. Returns the

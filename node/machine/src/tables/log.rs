@@ -57,7 +57,7 @@ pub(crate) struct Log {
     /// The keys of the messages below it are in the index.
     #[prost(uint64, tag = "6")]
     pub indexed_to: u64,
-    /// The tombstones below it are deleted.
+    /// The tombstones below it are deleted, except in chunks that a subscription still needs.
     #[prost(uint64, tag = "7")]
     pub purged_to: u64,
     /// The time of its compaction timer; 0: it has none.
@@ -66,6 +66,13 @@ pub(crate) struct Log {
     /// Absent until it is appended to or configured in version 7.
     #[prost(message, optional, tag = "9")]
     pub size: Option<LogSize>,
+}
+
+impl Log {
+    /// Whether it is compacted, and has keys below this position that are not in the index.
+    pub(crate) fn has_yet_to_index(&self, end: u64) -> bool {
+        self.compaction.is_some() && self.indexed_to < end
+    }
 }
 
 /// What counts towards a log's size limits. See [`crate::log::size`].

@@ -7,8 +7,7 @@ use futures::future::join_all;
 use quorate_machine::command::{Layout, NodeEntry, Op, PutLayout};
 use quorate_machine::read;
 use quorate_machine::reply::Reply;
-use quorate_machine::versions::JOINS;
-use quorate_machine::versions::OUTBOXES;
+use quorate_machine::versions::{JOINS, OUTBOXES};
 use quorate_raft::types::{Peer, peer_from_wire};
 use tokio::time::timeout;
 

@@ -1,8 +1,7 @@
 //! What counts towards a log's retention, its compaction and its namespace's quota.
 
 use quorate_machine::command::{
-    Batch, CreateQueue, DeleteQueue, DeleteSub, OnExhausted, OnFull, Order, Outcome, PutNamespace,
-    QueueSettings, Quotas, Retain, Settings,
+    Batch, CreateQueue, DeleteQueue, OnFull, Outcome, PutNamespace, QueueSettings, Quotas, Retain,
 };
 use quorate_machine::limits::{
     APPEND_INDEXED_MESSAGES_MAX, APPENDER_BYTES, APPENDER_TTL_MS, APPENDERS_RESERVE_BYTES, KV_RESERVE_BYTES,
@@ -18,15 +17,15 @@ use crate::common::attach;
 
 const SEGMENT_MS: u64 = 10 * LAG_MS;
 
-fn large(key: &str) -> [Record; 1] {
+pub(super) fn large(key: &str) -> [Record; 1] {
     [record(key, &"x".repeat(1000))]
 }
 
-fn offsets(world: &World) -> Vec<u64> {
+pub(super) fn offsets(world: &World) -> Vec<u64> {
     world.records(true).into_iter().map(|it| it.0).collect()
 }
 
-fn chunks(world: &World) -> usize {
+pub(super) fn chunks(world: &World) -> usize {
     world.store.rows().filter(|(key, _)| key[0] == Table::Chunk as u8).count()
 }
 
@@ -251,45 +250,4 @@ fn large_batches_supersede_each_other_before_a_tick_has_run() {
     }
     world.pass(0);
     assert_eq!(chunks(&world), 3, "a batch has two chunks, and the first keeps one for its last key");
-}
-
-#[test]
-fn compaction_waits_for_a_leased_record_but_not_for_a_parked_one() {
-    let mut world = World::with_log(compacted());
-    let settings = Settings { order: Order::None.into(), ..Settings::default() };
-    world.ok(CreateSub { settings, ..subscribe("default") });
-    (0..4).for_each(|_| drop(world.ok(append(&large("a"), None))));
-    world.ok(attach(LOG, 1, 4));
-    let got = world.got();
-    got[1..].iter().for_each(|one| world.settle_one(*one, Outcome::Ack));
-    world.pass(LAG_MS);
-    assert_eq!(offsets(&world), [0, 1, 2, 3]);
-
-    world.settle_one(got[0], Outcome::Park);
-    world.pass(TOMBSTONE_MS);
-    assert_eq!((offsets(&world), chunks(&world)), (vec![3], 2));
-    let (parked, _) = read::peek(&world.store, "", LOG, "", 0, 9, None).expect("it exists");
-    assert!(parked.into_iter().map(|it| decode(it.message)).eq(large("a")));
-
-    world.ok(DeleteSub { queue: LOG.into(), name: "default".into(), ..DeleteSub::default() });
-    world.pass(0);
-    assert_eq!(chunks(&world), 1);
-}
-
-#[test]
-fn compaction_passes_a_parked_key_and_keeps_its_tombstone() {
-    let mut world = World::with_log(compacted());
-    let on_exhausted = OnExhausted::ParkKey.into();
-    let settings =
-        Settings { order: Order::Key.into(), max_attempts: 1, on_exhausted, ..Settings::default() };
-    world.ok(CreateSub { settings, ..subscribe("default") });
-    for one in [record("a", "bad"), ("a".into(), None), record("b", "old"), record("b", "new")] {
-        world.append(&[one], None);
-    }
-    world.ok(attach(LOG, 1, 1));
-    for outcome in [Outcome::Park, Outcome::Ack, Outcome::Ack] {
-        world.settle_one(world.got()[0], outcome);
-    }
-    (0..2).for_each(|_| world.pass(TOMBSTONE_MS));
-    assert_eq!(offsets(&world), [1, 3]);
 }

@@ -2,6 +2,7 @@
 
 mod limits;
 mod model;
+mod parked;
 mod rules;
 
 use bytes::Bytes;

@@ -199,7 +199,7 @@ impl Model {
                     Some((world.records(true).into_iter().map(|it| it.1).collect(), self.stable()));
                 world.ok(subscribe("s"));
             }
-            Step::Park(count) => park(world, count),
+            Step::Park(count) => settle(world, count, |_| Outcome::Park),
             Step::Pass(ms) => world.pass(ms),
         }
         world.pass(0);
@@ -239,6 +239,15 @@ impl Model {
         }
     }
 
+    /// A native read includes the batches that a subscription keeps beyond the retention.
+    fn check_no_value_is_stale(&self, world: &World) {
+        let page = read::messages(&world.store, "", LOG, &Start::default(), 1000).expect("it exists");
+        let stored = Vec::from_iter(page.messages.into_iter().map(|it| (0, decode(it.message))));
+        let committed = self.committed(0);
+        let latest = values(&committed);
+        assert!(values(&stored).iter().all(|(key, value)| latest.get(key) == Some(value)), "{stored:?}");
+    }
+
     /// Once nothing holds it back, compaction leaves exactly the latest values.
     fn finish(&mut self, world: &mut World) {
         let open = Vec::from_iter(self.producers.iter().filter(|(_, it)| it.is_open).map(|(by, _)| *by));
@@ -255,14 +264,14 @@ impl Model {
     }
 }
 
-fn park(world: &mut World, count: u32) {
+fn settle(world: &mut World, count: u32, outcome: fn(u32) -> Outcome) {
     let session = vec![1; 16].into();
     let attach =
         Attach { queue: LOG.into(), subscription: "s".into(), session, credit: 1, ..Attach::default() };
     let Ok(Reply::Attached(session)) = world.one(attach.into()) else { return };
-    for _ in 0..count {
+    for nth in 0..count {
         let Some(got) = world.got().pop() else { break };
-        world.settle_one(got, Outcome::Park);
+        world.settle_one(got, outcome(nth));
     }
     world.detach(&session).expect("it is attached");
 }
@@ -287,8 +296,8 @@ proptest! {
 
     /// Each entry's invariant check recounts the sizes.
     #[test]
-    fn retention_by_size_leaves_the_values_after_its_start(retention_bytes in 1..60u64, steps in collection::vec(step(), 1..60)) {
-        let world = &mut World::with_log(LogSettings { retention_bytes, ..compacted() });
+    fn retention_leaves_the_values_after_its_start(retention_bytes in 1..60u64, retention_ms in 0..2u64, steps in collection::vec(step(), 1..60)) {
+        let world = &mut World::with_log(LogSettings { retention_bytes, retention_ms, ..compacted() });
         let mut model = Model::default();
         for step in steps {
             match step {
@@ -296,9 +305,11 @@ proptest! {
                 Step::Pass(ms) => world.pass(ms),
                 Step::Subscribe => drop(world.one(subscribe("s").into())),
                 Step::Toggle { .. } => drop(world.one(DeleteSub { queue: LOG.into(), name: "s".into(), ..DeleteSub::default() }.into())),
-                Step::Park(count) => park(world, count),
+                Step::Park(count) => settle(world, count, |nth| if nth == 0 { Outcome::Park } else { Outcome::Ack }),
+                Step::Trim(more) => drop(world.one(trim(world.bounds().start + more).into())),
                 _ => {}
             }
+            model.check_no_value_is_stale(world);
             assert_eq!(values(&world.records(true)), values(&model.committed(world.bounds().start)));
         }
     }

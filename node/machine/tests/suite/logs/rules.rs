@@ -3,7 +3,7 @@
 use quorate_machine::command::{
     Append, BeginEpoch, DeleteQueue, LogSettings, Marker, QueueSettings, Sequence, Start, UpdateQueue,
 };
-use quorate_machine::limits::APPENDER_TTL_MS;
+use quorate_machine::limits::{APPENDER_TTL_MS, LOST_OFFSETS_MS};
 use quorate_machine::read::{self, ReadError, Wanted};
 use quorate_machine::reply::{Appended, Refusal};
 use quorate_machine::tables::Table;
@@ -33,6 +33,23 @@ fn recreated_log_starts_at_offset_0_and_leaves_no_rows_behind() {
         );
         world.ok(BeginEpoch { numbers_from: 5000 });
         world.ok(create(compacted()));
+    }
+}
+
+#[test]
+fn log_created_soon_after_a_data_loss_does_not_reuse_offsets() {
+    for (age_ms, is_skipped) in [(LOST_OFFSETS_MS - 1, true), (LOST_OFFSETS_MS, false)] {
+        let mut world = World::new();
+        world.pass(1 << 40);
+        let numbers_from = read::numbers_after_loss(&world.store, world.clock_ms).expect("it is read");
+        world.ok(BeginEpoch { numbers_from });
+        world.after(age_ms).ok(create(compacted()));
+        let first = if is_skipped { numbers_from - 1 } else { 0 };
+        assert_eq!([world.bounds().start, world.bounds().end], [first; 2]);
+        assert_eq!(offset(world.append(&[record("a", "1"), record("b", "1")], None)), first);
+
+        let stale = read::Wanted { offset: 1, ..read::Wanted::default() };
+        assert_eq!(read::records(&world.store, PARTITION, LOG, stale).is_err(), is_skipped);
     }
 }
 

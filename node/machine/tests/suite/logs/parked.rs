@@ -1,0 +1,101 @@
+//! Compaction and retention around records that a subscription has parked.
+
+use quorate_machine::command::{Attach, DeleteSub, OnExhausted, Order, Outcome, Settings};
+
+use super::limits::{chunks, large, offsets};
+use super::*;
+use crate::common::attach;
+
+/// Creates a subscription, and settles its records one by one.
+fn consume(world: &mut World, number: u8, outcomes: impl IntoIterator<Item = Outcome>) {
+    let subscription = format!("s{number}");
+    let settings = Settings { order: Order::None.into(), ..Settings::default() };
+    world.ok(CreateSub { settings, ..subscribe(&subscription) });
+    let session = vec![number; 16].into();
+    world.ok(Attach { queue: LOG.into(), subscription, session, credit: 1, ..Attach::default() });
+    for outcome in outcomes {
+        world.settle_one(world.got()[0], outcome);
+    }
+}
+
+#[test]
+fn compaction_waits_for_a_leased_record_but_not_for_a_parked_one() {
+    let mut world = World::with_log(compacted());
+    let settings = Settings { order: Order::None.into(), ..Settings::default() };
+    world.ok(CreateSub { settings, ..subscribe("default") });
+    (0..4).for_each(|_| drop(world.ok(append(&large("a"), None))));
+    world.ok(attach(LOG, 1, 4));
+    let got = world.got();
+    got[1..].iter().for_each(|one| world.settle_one(*one, Outcome::Ack));
+    world.pass(LAG_MS);
+    assert_eq!(offsets(&world), [0, 1, 2, 3]);
+
+    world.settle_one(got[0], Outcome::Park);
+    world.pass(TOMBSTONE_MS);
+    assert_eq!((offsets(&world), chunks(&world)), (vec![3], 2));
+    let (parked, _) = read::peek(&world.store, "", LOG, "", 0, 9, None).expect("it exists");
+    assert!(parked.into_iter().map(|it| decode(it.message)).eq(large("a")));
+
+    world.ok(DeleteSub { queue: LOG.into(), name: "default".into(), ..DeleteSub::default() });
+    world.pass(0);
+    assert_eq!(chunks(&world), 1);
+}
+
+#[test]
+fn compaction_passes_a_parked_key_and_keeps_its_tombstone() {
+    let mut world = World::with_log(compacted());
+    let on_exhausted = OnExhausted::ParkKey.into();
+    let settings =
+        Settings { order: Order::Key.into(), max_attempts: 1, on_exhausted, ..Settings::default() };
+    world.ok(CreateSub { settings, ..subscribe("default") });
+    for one in [record("a", "bad"), ("a".into(), None), record("b", "old"), record("b", "new")] {
+        world.append(&[one], None);
+    }
+    world.ok(attach(LOG, 1, 1));
+    for outcome in [Outcome::Park, Outcome::Ack, Outcome::Ack] {
+        world.settle_one(world.got()[0], outcome);
+    }
+    (0..2).for_each(|_| world.pass(TOMBSTONE_MS));
+    assert_eq!(offsets(&world), [1, 3]);
+}
+
+#[test]
+fn parked_tombstone_keeps_no_later_one_and_is_purged_once_released() {
+    let mut world = World::with_log(compacted());
+    world.append(&[("a".into(), None), record("b", "1"), record("c", "1")], None);
+    world.append(&[("d".into(), None)], None);
+    world.append(&[record("e", "1")], None);
+    consume(&mut world, 1, [Outcome::Park].into_iter().chain([Outcome::Ack; 4]));
+    (0..2).for_each(|_| world.pass(TOMBSTONE_MS));
+    assert_eq!(offsets(&world), [0, 1, 2, 4]);
+
+    world.ok(DeleteSub { queue: LOG.into(), name: "s1".into(), ..DeleteSub::default() });
+    world.pass(0);
+    assert_eq!(offsets(&world), [1, 2, 4]);
+}
+
+#[test]
+fn retention_does_not_revive_keys_in_a_batch_that_is_kept_for_a_parked_record() {
+    let retention_ms = LAG_MS / 2;
+    let mut world = World::with_log(LogSettings { retention_ms, ..compacted() });
+    world.append(&[record("p", "bad"), record("a", "replaced"), record("b", "deleted")], None);
+    world.append(&[record("a", "new"), ("b".into(), None)], None);
+    consume(&mut world, 1, [Outcome::Park].into_iter().chain([Outcome::Ack; 4]));
+    world.pass(retention_ms);
+    assert_eq!(chunks(&world), 1);
+
+    world.ok(subscribe("new"));
+    let (found, _) = read::peek(&world.store, "", LOG, "new", 0, 9, None).expect("it exists");
+    assert_eq!(Vec::from_iter(found.into_iter().map(|it| decode(it.message))), [record("p", "bad")]);
+}
+
+#[test]
+fn compaction_passes_more_parked_records_than_a_step_can_read() {
+    let mut world = World { unchecked: true, ..World::with_log(compacted()) };
+    world.append(&vec![record("k", "v"); 256], None);
+    for number in 1..=40 {
+        consume(&mut world, number, [Outcome::Park, Outcome::Ack].repeat(128));
+    }
+    world.pass(LAG_MS);
+    assert_eq!(offsets(&world), [255]);
+}
