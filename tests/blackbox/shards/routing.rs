@@ -6,7 +6,7 @@ use quorate_proto::{SHARD_HEADER, v1};
 use serde_json::json;
 use tonic_types::StatusExt as _;
 
-use super::{has_replica, pin, place, run, shards, start};
+use super::{has_replica, pin, place, run, shards, start, with_shard_on};
 use crate::harness::curl::Curl;
 use crate::harness::{Cluster, Command, runtime, s, until};
 
@@ -116,4 +116,21 @@ fn new_namespaces_share_existing_shards_once_the_shard_limit_is_reached() {
     run(&cluster, "shard move 1 --from n1 --to n1").fails(1, &["already has a replica"]);
     run(&cluster, "cluster transfer-leader --shard 9").fails(1, &["UNKNOWN_SHARD"]);
     run(&cluster, "cluster remove n1").fails(1, &["last voting member"]);
+}
+
+#[test]
+fn node_that_receives_a_replica_keeps_forwarding_requests() {
+    let cluster = with_shard_on(1, [0, 1, 2]);
+    run(&cluster, "queue create orders --namespace shop").ok();
+    // The new replica learns the leader's address only after these.
+    let lines = cluster.file("lines", format!("{}\n", "x".repeat(100)).repeat(20_000));
+    run(&cluster, &format!("publish orders --namespace shop --file {lines}")).ok();
+    let follower = if shards(&cluster)[1]["leader"] == "n1" { "n2" } else { "n1" };
+    let http = Curl::new(&cluster.nodes()[3].http_addr);
+    std::thread::scope(|scope| {
+        let moving = scope.spawn(|| run(&cluster, &format!("shard move 1 --from {follower} --to n4")).ok());
+        while !moving.is_finished() {
+            http.get("/v1/queues/orders?namespace=shop");
+        }
+    });
 }

@@ -47,6 +47,7 @@ impl Directory {
         match self.followed(&shard) {
             // A replica that was moved away no longer hears from the leader.
             None if id != FIRST && !self.is_wanted(id) => self.ask_hosts(id).await,
+            None if is_joining(&shard) => self.ask_hosts(id).await.filter(|host| host.leads),
             leader => leader,
         }
     }
@@ -61,7 +62,7 @@ impl Directory {
                     return std::future::pending().await; // the replica has stopped
                 }
             }
-            if id == FIRST || self.is_wanted(id) {
+            if id == FIRST || self.is_wanted(id) && !is_joining(&shard) {
                 return;
             }
         }
@@ -182,6 +183,11 @@ impl Directory {
             leads: true,
         })
     }
+}
+
+/// A new replica of a data shard learns the leader's address only with the log or the snapshot.
+fn is_joining(shard: &Shard) -> bool {
+    shard.id() != FIRST && !shard.replica.membership().is_voter(shard.replica.node_id())
 }
 
 /// The nodes that hold a shard, or are to.
