@@ -210,7 +210,8 @@ impl NodeHost {
     pub(crate) fn is_stranded(&self) -> bool {
         let listed = self.listed.borrow();
         let has_moved = |(id, port): &(usize, u16)| self.reach.ports(*id).1 != *port;
-        self.phase() == Phase::Starting && !listed.is_empty() && listed.iter().all(has_moved)
+        let is_member = crate::interpose::unseen(|| self.root().join("identity.a").exists());
+        self.phase() == Phase::Starting && !is_member && !listed.is_empty() && listed.iter().all(has_moved)
     }
 
     /// From its next start on it has other addresses.
