@@ -34,7 +34,7 @@ use crate::worker::Worker;
 pub struct Queue<T, C> {
     core: Core,
     name: String,
-    codec: C,
+    pub(crate) codec: C,
     of: PhantomData<fn() -> T>,
 }
 

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::select_ok;
 use quorate_terms::partitions::REPLY_PREFIX;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -30,6 +31,8 @@ pub const REPLY_PARTITION: &str = "quorate-reply-partition";
 
 /// How long an answer is kept for who asked: longer than anybody who is still waiting looks away.
 const KEPT: Duration = Duration::from_secs(60);
+/// How long a partition may take to answer before further ones are asked.
+const PROBE_DELAY: Duration = Duration::from_millis(50);
 
 impl<T, C: Codec<T>> Queue<T, C> {
     /// Publishes a request and waits up to `at_most`, with millisecond precision, for the reply. The consumer
@@ -72,40 +75,85 @@ impl<T, C: Codec<T>> Queue<T, C> {
         Ok(self.ask(message.into(), at_most).await?.value)
     }
 
-    /// Chooses the partition of a request, in which its reply is written.
-    async fn place(&self, meta: &mut Meta) -> Result<Core, Error> {
+    /// The partitions that can take a request, in the order of preference. Empty if the queue has none.
+    async fn candidates(&self, meta: &Meta) -> Result<Vec<u32>, Error> {
         let core = self.core();
-        meta.headers.retain(|(name, _)| name != REPLY_PARTITION);
         let partitions = core.counts().get(&core.calls, self.name()).await?;
         if partitions == 0 {
-            return Ok(core.unbound());
+            return Ok(Vec::new());
         }
         let bound = core.calls.bound().filter(|bound| *bound < partitions);
-        let any = || (core.calls.router.random().next_u64() % u64::from(partitions)) as u32;
-        let partition = destination(meta, partitions).or(bound).unwrap_or_else(any);
-        // Explicit, so that it stays there even if the queue has just gained partitions.
-        meta.set_partition(Some(partition));
-        meta.headers.push((REPLY_PARTITION.into(), partition.to_string().into()));
-        Ok(core.partition(partition))
+        if let Some(partition) = destination(meta, partitions).or(bound) {
+            return Ok(vec![partition]);
+        }
+        let first = (core.calls.router.random().next_u64() % u64::from(partitions)) as u32;
+        Ok((first..partitions).chain(0..first).collect())
     }
 
-    async fn ask(&self, mut message: Message<T>, at_most: Duration) -> Result<KvEntry, Error> {
-        let end = Instant::now() + at_most;
-        let core = Box::pin(self.place(&mut message.meta)).await?;
-        let mut drawn = [0; 16];
-        core.calls.router.random().fill(&mut drawn);
-        let key = format!("{REPLY_PREFIX}{}", drawn.map(|byte| format!("{byte:02x}")).concat());
-        let message = message.header(REPLY_TO, key.clone()).ttl(at_most);
-        let done = Transaction::new(core.clone()).publish(self, message).commit().await?;
-        if core.calls.bound().is_none() && done.receipts().any(|receipt| receipt.position == 0) {
-            core.counts().forget(self.name());
-            let why = "the queue has just been partitioned, so this request cannot be answered";
-            return Err(cross(why, "send the request again").unknown());
+    /// Publishes a request, and returns the client of the partition in which its reply is written.
+    async fn send_request(&self, body: Bytes, mut meta: Meta, key: &str) -> Result<Core, Error> {
+        meta.headers.retain(|(name, _)| name != REPLY_PARTITION);
+        let mut candidates = self.candidates(&meta).await?;
+        let mut full = None;
+        loop {
+            let mut core = self.core().unbound();
+            let mut meta = meta.clone();
+            let partition = take_reachable(&core, &mut candidates, key).await;
+            if let Some(partition) = partition.map_err(|error| full.take().unwrap_or(error))? {
+                // Explicit, so that it stays there even if the queue has just gained partitions.
+                meta.set_partition(Some(partition));
+                meta.headers.push((REPLY_PARTITION.into(), partition.to_string().into()));
+                core = self.core().partition(partition);
+            }
+            let transaction = Transaction::new(core.clone()).push(
+                self.name(),
+                Ok(body.clone()),
+                self.codec.content_type(),
+                meta,
+            );
+            match transaction.commit().await {
+                Err(error) if error.is_backpressure() && !candidates.is_empty() => full = Some(error),
+                Ok(done) if core.calls.bound().is_none() && done.receipts().any(|it| it.position == 0) => {
+                    core.counts().forget(self.name());
+                    let why = "the queue has just been partitioned, so this request cannot be answered";
+                    return Err(cross(why, "send the request again").unknown());
+                }
+                done => return done.map(|_| core),
+            }
         }
+    }
+
+    async fn ask(&self, message: Message<T>, at_most: Duration) -> Result<KvEntry, Error> {
+        let end = Instant::now() + at_most;
+        let mut drawn = [0; 16];
+        self.core().calls.router.random().fill(&mut drawn);
+        let key = format!("{REPLY_PREFIX}{}", drawn.map(|byte| format!("{byte:02x}")).concat());
+        let Message { value, meta } = message.header(REPLY_TO, key.clone()).ttl(at_most);
+        let body = self.codec.encode(&value).map_err(Error::Encode)?;
+        let core = Box::pin(self.send_request(body, meta, &key)).await?;
         let left = end.saturating_duration_since(Instant::now());
         let answer = Kv::new(core.calls.clone()).wait(&key, 0, left).await?;
         answer.ok_or_else(|| Error::OutOfTime { waited: at_most, last: "no reply received".into() })
     }
+}
+
+/// Removes the first candidate that answers a read. A publish cannot serve as the probe: one that has no
+/// answer may still be stored.
+async fn take_reachable(core: &Core, candidates: &mut Vec<u32>, key: &str) -> Result<Option<u32>, Error> {
+    if candidates.len() <= 1 {
+        return Ok(candidates.pop());
+    }
+    let probe = |(index, partition): (usize, u32)| {
+        Box::pin(async move {
+            if index > 0 {
+                // Each round asks twice as many.
+                tokio::time::sleep(PROBE_DELAY * (index + 1).ilog2()).await;
+            }
+            Kv::new(core.calls.partition(partition)).get(key).await.map(|_| index)
+        })
+    };
+    let (index, _) = select_ok(candidates.iter().copied().enumerate().map(probe)).await?;
+    Ok(Some(candidates.remove(index)))
 }
 
 impl<T> Delivery<T> {

@@ -203,3 +203,23 @@ async fn batch_that_waits_for_its_own_full_partition_does_not_stop_the_others() 
         delivery.ack().await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn request_without_a_key_avoids_a_partition_that_is_down_or_full() {
+    let cluster = TestCluster::start().await;
+    let settings = quorate_client::QueueSettings { max_length: Some(1), ..Default::default() };
+    cluster.client().queues().create_partitioned("q", 2, 0, Default::default(), settings).await.unwrap();
+    let whole = cluster.client().queue::<u32>("q");
+    let worker = whole.worker().start(async |job: Job<u32>| job.reply(&job.partition()));
+    publish(&cluster.client(), [Message::new(0).partition(1).delay(Duration::from_secs(3600))]).await;
+
+    let cut = Cut::default();
+    cut.cut.send_replace(true);
+    let client = Client::builder().endpoints(cluster.endpoints()).connector(cut).build().unwrap();
+    for queue in [whole, client.queue("q")] {
+        for n in 0..16 {
+            assert_eq!(queue.request::<u32>(n, PATIENCE).await.unwrap(), 0);
+        }
+    }
+    worker.stop().await.unwrap();
+}
