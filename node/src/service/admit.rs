@@ -89,7 +89,7 @@ impl Service {
             }
             let data_shard = served.as_ref().filter(|_| id != FIRST && target.namespace().is_some());
             if let Some(served) = data_shard {
-                served.shard.await_leader().await?;
+                directory.await_leader(&served.shard).await?;
             }
             let by_copy = id != FIRST || target == Target::Node && !catalogue.layout.shards.is_empty();
             let principal = self.authenticate(credentials, by_copy).await?;

@@ -2,7 +2,7 @@
 
 use quorate_client::{Client, Reason};
 use quorate_proto::v1::kv_client::KvClient;
-use quorate_proto::{SHARD_HEADER, v1};
+use quorate_proto::{REDIRECT_HEADER, SHARD_HEADER, v1};
 use serde_json::json;
 use tonic_types::StatusExt as _;
 
@@ -129,8 +129,21 @@ fn node_that_receives_a_replica_keeps_forwarding_requests() {
     let http = Curl::new(&cluster.nodes()[3].http_addr);
     std::thread::scope(|scope| {
         let moving = scope.spawn(|| run(&cluster, &format!("shard move 1 --from {follower} --to n4")).ok());
-        while !moving.is_finished() {
-            http.get("/v1/queues/orders?namespace=shop");
-        }
+        runtime().block_on(async {
+            let address = format!("http://{}", cluster.nodes()[3].client_addr);
+            let mut kv = KvClient::connect(address).await.expect("a connection");
+            while !moving.is_finished() {
+                http.get("/v1/queues/orders?namespace=shop");
+                let mut request = tonic::Request::new(v1::GetKvRequest {
+                    namespace: "shop".into(),
+                    keys: vec!["k".into()],
+                });
+                request.metadata_mut().insert(SHARD_HEADER, 1.into());
+                request.metadata_mut().insert(REDIRECT_HEADER, "true".parse().expect("a header"));
+                if let Err(status) = kv.get(request).await {
+                    assert_eq!(status.get_details_error_info().expect("details").reason, "NOT_LEADER");
+                }
+            }
+        });
     });
 }

@@ -79,6 +79,14 @@ impl Directory {
         }
     }
 
+    /// [`Shard::await_leader`], but a replica that is still catching up asks the others for the leader.
+    pub(crate) async fn await_leader(&self, shard: &Shard) -> Result<(), Unavailable> {
+        match shard.await_leader().await {
+            Err(Unavailable::NoQuorum) if is_joining(shard) => Err(Box::pin(self.redirect(shard.id())).await),
+            known => known,
+        }
+    }
+
     /// Asks the other nodes that hold the shard.
     pub async fn ask_hosts(&self, id: ShardId) -> Option<Host> {
         let (catalogue, me) = (self.catalogue(), self.me().ok()?);
