@@ -268,13 +268,16 @@ impl Queue {
         }
     }
 
+    /// An unscanned message leaves with its batch, which retention may delete without waiting.
+    pub(crate) fn keeps_unseen(&self, position: u64) -> bool {
+        let mut batches = self.batches.iter().filter(|batch| (batch.first..batch.end).contains(&position));
+        batches.any(|batch| self.settings.retain.until_done || self.is_within_bounds(batch))
+    }
+
     /// The last message with an id, if some subscription is not done with it.
     pub(crate) fn find_id(&self, id: &str) -> Option<u64> {
         let last = self.positions().rev().find(|at| self.message(*at).content.id == id)?;
-        // What nobody has looked at leaves with its batch, which a log lets go of without waiting.
-        let waits = self.settings.retain.until_done;
-        let mut batches = self.batches.iter().filter(|batch| (batch.first..batch.end).contains(&last));
-        let stays = batches.any(|batch| waits || self.is_within_bounds(batch));
+        let stays = self.keeps_unseen(last);
         let is_left = |at: At| at != At::Done && (at != At::Unseen || stays);
         self.subs.values().any(|sub| is_left(sub.row(last).at)).then_some(last)
     }

@@ -273,7 +273,11 @@ impl Machine {
         if self.is_cut {
             compare::note_sweeps(&self.store, naive)?;
         }
-        compare::deadline(&applied, naive)?;
+        compare::deadline(&applied, naive).map_err(|problem| {
+            let garbage = self.store.rows().filter(|(key, _)| key[0] == Table::Garbage as u8);
+            let kinds = Vec::from_iter(garbage.map(|(key, _)| key[1]));
+            format!("{problem} (touched {} rows, left garbage of kinds {kinds:?})", applied.rows)
+        })?;
         compare::sent(&self.store, &applied, naive)?;
         compare::reads(&self.store, naive)?;
         check::check(&self.store)?;

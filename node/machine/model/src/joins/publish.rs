@@ -108,7 +108,7 @@ impl Naive {
         let Some(found) = self.queues.get(&path(&home.namespace, queue)) else { return Ok(None) };
         let position =
             then["timer"].as_u64().or_else(|| found.find_id(id).filter(|_| then["epoch"].is_null()));
-        let Some(position) = position.filter(|at| found.find(*at).is_some()) else { return Ok(None) };
+        let Some(position) = position.filter(|at| found.keeps_unseen(*at)) else { return Ok(None) };
         if found.subs.values().any(|sub| sub.find(position).is_some_and(|row| row.at == At::Unseen)) {
             return Err(Refusal::Postponed);
         }
