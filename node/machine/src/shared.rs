@@ -9,6 +9,7 @@ use prost::Message as _;
 use twox_hash::XxHash3_64;
 
 use crate::compression::plain_bytes;
+use crate::log::compact;
 use crate::message::Message;
 use crate::store::{Read, Store, StoreError};
 use crate::tables::row::{self, Ids, Link, Pin};
@@ -53,7 +54,7 @@ pub(crate) fn unpin<S: Store>(tx: &mut Tx<'_, S>, (queue, first): (QueueId, u64)
         return tx.put_message(&place, &Pin { rows: pin.rows - 1, ..pin });
     }
     tx.rows.delete(&place)?;
-    let Some(bytes) = pin.orphan_bytes else { return Ok(()) };
+    let Some(bytes) = pin.orphan_bytes else { return compact::after_unpin(tx, queue, first) };
     delete_body(tx, queue, first)?;
     let counts = tx.namespace(queue.namespace)?;
     counts.pinned_bytes = counts.pinned_bytes.saturating_sub(bytes);

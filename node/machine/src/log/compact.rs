@@ -150,7 +150,7 @@ fn step_end<S: Store>(
         let mut end = to;
         while let Some(run) = runs::before(&tx.rows, sub, end)?.filter(|run| run.end() > from) {
             // A waiting message is parked with its key, or follows one that compaction waits for.
-            if !matches!(run.state, State::Parked | State::Waiting) {
+            if !matches!(run.state, State::Parked | State::Blocked | State::Waiting) {
                 return Ok(None);
             }
             end = run.first;
@@ -181,7 +181,7 @@ pub(crate) fn must_index<S: Store>(
         && chunk::from(&tx.rows, id, 0)?.is_some_and(|oldest| oldest.first < chunk.first))
 }
 
-/// Purges and rewrites a chunk that was skipped, once no subscription needs it.
+/// Purges and rewrites a chunk that was skipped, once no subscription or pending copy needs it.
 pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -> Result<(), StoreError> {
     if tx.version < JOINS {
         return Ok(());
@@ -194,6 +194,14 @@ pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -
         wake(tx, id, tx.now_ms)?;
     }
     Ok(())
+}
+
+/// [`resume`] for a chunk whose last pending copy has left. Reads nothing unless the queue is a log.
+pub(crate) fn after_unpin<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, first: u64) -> Result<(), StoreError> {
+    if tx.version < JOINS || tx.loaded_queue(id).is_none_or(|queue| queue.log.is_none()) {
+        return Ok(());
+    }
+    chunk::at(&tx.rows, id, first)?.map_or(Ok(()), |chunk| resume(tx, id, &chunk))
 }
 
 fn is_sparse(chunk: &Chunk, info: &LogChunk) -> bool {
@@ -327,9 +335,11 @@ fn rewrite<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, _: Compaction) -> Result<P
     let info = info(&tx.rows, id, &chunk)?;
     let is_empty = info.removed_count() == chunk.count();
     // Dead letters refer to their original's body.
-    let is_referenced = !tx.unsent.is_empty() || tx.has_unsent()? || tx.queue(id)?.pending > 0;
+    let is_referenced =
+        !tx.unsent.is_empty() || tx.has_unsent()? || tx.version < JOINS && tx.queue(id)?.pending > 0;
+    let is_pinned = tx.version >= JOINS && !is_empty && tx.rows.get(&key::pin(id, chunk.first))?.is_some();
     let is_needed = chunks::is_needed(tx, id, &chunk)?;
-    if is_needed && tx.version >= JOINS && !is_unread(tx, id, &chunk)? {
+    if is_pinned || is_needed && tx.version >= JOINS && !is_unread(tx, id, &chunk)? {
         // It must not delay the others; see `resume`.
         tx.rows.delete(&Key::read(&place)?)?;
         return Ok(Progress::Made);
@@ -347,8 +357,7 @@ fn rewrite<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, _: Compaction) -> Result<P
     {
         // The others have rows that depend on their chunk. They stay until all their messages are removed.
         split(tx, id, &chunk, &info)?;
-        // Its first stretches may be outside the retention, though the whole was not.
-        sweep::changed(tx, id)?;
+        sweep::after_split(tx, id, &chunk)?;
     }
     Ok(Progress::Made)
 }

@@ -128,8 +128,9 @@ pub(super) fn adopt<S: Store>(
         if found.is_none() && own < Some(wanted.used_partitions) {
             // It was lost. Its offsets jump like its positions, because groups still have the old ones.
             crate::log::state(tx, id)?.base = tx.queue(id)?.next_position;
+            super::log_queue::skip_lost_offsets(tx, id, u64::MAX)?;
         } else if found.is_none() {
-            super::log_queue::skip_lost_offsets(tx, id)?;
+            super::log_queue::skip_lost_offsets(tx, id, crate::limits::LOST_OFFSETS_MS)?;
         }
     }
     let mut old = of(tx, id, &name)?.subs;

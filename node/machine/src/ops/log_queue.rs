@@ -32,7 +32,7 @@ pub(crate) fn create_log<S: Store>(tx: &mut Tx<'_, S>, command: &CreateLog) -> D
         let id = lookup::queue(&tx.rows, namespace, name)?;
         delete_sub::remove(tx, lookup::sub(&tx.rows, id, "")?, Name::DEFAULT)?;
         configure(tx, id, settings)?;
-        skip_lost_offsets(tx, id)?;
+        skip_lost_offsets(tx, id, LOST_OFFSETS_MS)?;
         if *partitions > 1 {
             let partitions = *partitions;
             set_count(tx, &PartitionQueue { create, partitions, ..PartitionQueue::default() }, (id, 0))?;
@@ -97,14 +97,18 @@ pub(super) fn configure<S: Store>(
     compact::wake(tx, id, tx.now_ms)
 }
 
-/// Soon after a data loss, a new log may replace a lost one whose consumers are still running. It starts
-/// above their offsets, so that they are out of range instead of silently past its first records.
-pub(super) fn skip_lost_offsets<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(), StoreError> {
+/// For `for_ms` after a data loss, a new log may replace a lost one whose consumers are still running. It
+/// starts above their offsets, so that they do not skip its first records.
+pub(super) fn skip_lost_offsets<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    for_ms: u64,
+) -> Result<(), StoreError> {
     if tx.version < JOINS {
         return Ok(());
     }
     let start = tx.next_position(id)?;
-    if loss_time_ms(start).is_some_and(|time_ms| tx.now_ms < time_ms + LOST_OFFSETS_MS) {
+    if loss_time_ms(start).is_some_and(|time_ms| tx.now_ms < time_ms.saturating_add(for_ms)) {
         skip_lost(tx, id)?;
         let log = log::state(tx, id)?;
         log.base = 1;

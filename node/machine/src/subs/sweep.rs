@@ -173,6 +173,25 @@ fn first_open<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: &Chunk) -> Re
     Ok(first)
 }
 
+/// The first parts of a split chunk may be outside the retention, though the whole was not.
+pub(crate) fn after_split<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    whole: &Chunk,
+) -> Result<(), StoreError> {
+    if tx.version < JOINS {
+        return changed(tx, queue);
+    }
+    if whole.end() <= tx.queue(queue)?.kept_from {
+        return chunks::release(tx, queue, whole.first, whole.end());
+    }
+    if !advance(tx, queue, 0)? {
+        let from = tx.queue(queue)?.kept_from;
+        leave_to_sweep(tx, queue, from)?;
+    }
+    Ok(())
+}
+
 /// The settings were changed: the new bounds apply at once, to everything that is stored.
 pub(crate) fn changed<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
     tx.queue(queue)?.kept_from = 0;

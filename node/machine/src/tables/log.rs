@@ -25,6 +25,10 @@ impl Queue {
     /// Its offsets, if nothing below the position `first` can be read.
     pub(crate) fn log_bounds(&self, first: u64) -> LogBounds {
         let base = self.base();
+        // Offsets jump only with the first record, or Kafka Streams would take an empty log for a backlog.
+        if self.published_from(self.former_last + 1) == 0 {
+            return LogBounds { base, start: 0, stable: 0, end: 0 };
+        }
         let start = first.max(self.log.map_or(0, |log| log.start.max(self.passed_to))).saturating_sub(base);
         let [stable, end] =
             [self.stable_end(), self.next_position].map(|it| it.saturating_sub(base).max(start));

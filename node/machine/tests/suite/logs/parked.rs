@@ -1,6 +1,9 @@
 //! Compaction and retention around records that a subscription has parked.
 
-use quorate_machine::command::{Attach, DeleteSub, OnExhausted, Order, Outcome, Settings};
+use quorate_machine::command::{
+    Action, Attach, CreateQueue, DeleteSub, Forward, OnExhausted, Order, Outcome, Purge, QueueSettings,
+    Settings, Unpark,
+};
 
 use super::limits::{chunks, large, offsets};
 use super::*;
@@ -43,20 +46,21 @@ fn compaction_waits_for_a_leased_record_but_not_for_a_parked_one() {
 
 #[test]
 fn compaction_passes_a_parked_key_and_keeps_its_tombstone() {
-    let mut world = World::with_log(compacted());
-    let on_exhausted = OnExhausted::ParkKey.into();
-    let settings =
-        Settings { order: Order::Key.into(), max_attempts: 1, on_exhausted, ..Settings::default() };
-    world.ok(CreateSub { settings, ..subscribe("default") });
-    for one in [record("a", "bad"), ("a".into(), None), record("b", "old"), record("b", "new")] {
-        world.append(&[one], None);
+    for on_exhausted in [OnExhausted::ParkKey, OnExhausted::Block].map(i32::from) {
+        let mut world = World::with_log(compacted());
+        let settings =
+            Settings { order: Order::Key.into(), max_attempts: 1, on_exhausted, ..Settings::default() };
+        world.ok(CreateSub { settings, ..subscribe("default") });
+        for one in [record("a", "bad"), ("a".into(), None), record("b", "old"), record("b", "new")] {
+            world.append(&[one], None);
+        }
+        world.ok(attach(LOG, 1, 1));
+        for outcome in [Outcome::Retry, Outcome::Ack, Outcome::Ack] {
+            world.settle_one(world.got()[0], outcome);
+        }
+        (0..2).for_each(|_| world.pass(TOMBSTONE_MS));
+        assert_eq!(offsets(&world), [1, 3]);
     }
-    world.ok(attach(LOG, 1, 1));
-    for outcome in [Outcome::Park, Outcome::Ack, Outcome::Ack] {
-        world.settle_one(world.got()[0], outcome);
-    }
-    (0..2).for_each(|_| world.pass(TOMBSTONE_MS));
-    assert_eq!(offsets(&world), [1, 3]);
 }
 
 #[test]
@@ -98,4 +102,31 @@ fn compaction_passes_more_parked_records_than_a_step_can_read() {
     }
     world.pass(LAG_MS);
     assert_eq!(offsets(&world), [255]);
+}
+
+#[test]
+fn pending_copy_delays_only_the_rewrite_of_its_own_batch() {
+    let mut world = World::with_log(compacted());
+    let queue = QueueSettings { max_length: 1, ..QueueSettings::default() };
+    world.ok(CreateQueue { name: "dead".into(), queue, ..CreateQueue::default() });
+    world.ok(Append { queue: "dead".into(), ..append(&[record("fills", "it")], None) });
+    let forward = Forward { parked: "dead".into(), ..Forward::default() };
+    let settings = Settings { order: Order::None.into(), ..Settings::default() };
+    world.ok(CreateSub { settings, forward, ..subscribe("default") });
+    for key in ["a", "b", "c"] {
+        world.append(&[[record(key, "1")], large("busy")].concat(), None);
+    }
+    world.ok(attach(LOG, 1, 1));
+    for outcome in [Outcome::Park].into_iter().chain([Outcome::Ack; 5]) {
+        world.settle_one(world.got()[0], outcome);
+    }
+    world.ok(Unpark { queue: LOG.into(), action: Action::Discard.into(), ..Unpark::default() });
+    let large_records =
+        |world: &World| read::namespace(&world.store, "default").expect("it exists").bytes / 1000;
+    world.pass(LAG_MS);
+    assert_eq!(large_records(&world), 2);
+
+    world.ok(Purge { name: "dead".into(), ..Purge::default() });
+    world.pass(TOMBSTONE_MS);
+    assert_eq!(large_records(&world), 1);
 }

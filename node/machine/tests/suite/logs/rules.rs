@@ -45,11 +45,14 @@ fn log_created_soon_after_a_data_loss_does_not_reuse_offsets() {
         world.ok(BeginEpoch { numbers_from });
         world.after(age_ms).ok(create(compacted()));
         let first = if is_skipped { numbers_from - 1 } else { 0 };
-        assert_eq!([world.bounds().start, world.bounds().end], [first; 2]);
+        assert_eq!([world.bounds().start, world.bounds().end], [0; 2]);
         assert_eq!(offset(world.append(&[record("a", "1"), record("b", "1")], None)), first);
 
-        let stale = read::Wanted { offset: 1, ..read::Wanted::default() };
-        assert_eq!(read::records(&world.store, PARTITION, LOG, stale).is_err(), is_skipped);
+        let stale = read::Wanted { offset: 1, bytes_max: 100, ..read::Wanted::default() };
+        let found = read::records(&world.store, PARTITION, LOG, stale).expect("nothing was deleted");
+        assert_eq!(found.stretches[0].offset, first.max(1));
+        world.ok(super::trim(first + 2));
+        assert!(read::records(&world.store, PARTITION, LOG, stale).is_err());
     }
 }
 

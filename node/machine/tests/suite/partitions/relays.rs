@@ -1,9 +1,9 @@
 //! Tests how messages and definitions get from one partition to another.
 
 use quorate_machine::command::{
-    BeginEpoch, Cargo, CreateQueue, CreateSub, DeleteSub, OnFull, OpenProducer, Order, Pause, Publish,
-    PutNamespace, QueueSettings, Retain, SetSubOptions, Settings, Start, StartKind, SubOptions, Tick,
-    Transact, UpdateSub,
+    BeginEpoch, Cargo, CreateLog, CreateQueue, CreateSub, DeleteQueue, DeleteSub, OnFull, OpenProducer,
+    Order, Pause, Publish, PutNamespace, QueueSettings, Retain, SetSubOptions, Settings, Start, StartKind,
+    SubOptions, Tick, Transact, UpdateLog, UpdateSub,
 };
 use quorate_machine::limits::{DEFINITIONS_IN_TRANSIT_MAX, TRANSIT_BYTES_MAX};
 use quorate_machine::message::Message;
@@ -169,6 +169,29 @@ fn partition_that_lost_its_state_recovers_the_queue_configuration_on_the_next_up
         let shown = read::queue(cluster.store(1), &bound(1), "jobs").expect("it exists");
         assert_eq!((shown.partitions, shown.queue.max_length), (2, limit));
     }
+}
+
+#[test]
+fn offsets_of_a_lost_partition_do_not_go_back_after_a_second_data_loss() {
+    let cluster = &mut Cluster::new();
+    let create = CreateLog { name: "events".into(), partitions: 2, ..CreateLog::default() };
+    let next_offset = |cluster: &mut Cluster| {
+        cluster.ok(1, publish(&bound(1), "events", &assigned(1, "a")));
+        read::log(cluster.store(1), &bound(1), "events").expect("it exists").bounds.end - 1
+    };
+    cluster.ok(1, BeginEpoch { numbers_from: 1 << 40 });
+    cluster.define(create.clone());
+    cluster.define(DeleteQueue { name: "events".into(), ..DeleteQueue::default() });
+    let backup = cluster.store(1).clone();
+    cluster.define(create);
+    assert_eq!(next_offset(cluster), (1 << 40) - 1);
+
+    cluster.world(1).store = backup;
+    cluster.ok(1, BeginEpoch { numbers_from: (1 << 40) + 1000 });
+    let mut update = UpdateLog { name: "events".into(), ..UpdateLog::default() };
+    update.settings.retention_ms = 1000;
+    cluster.define(update);
+    assert_eq!(next_offset(cluster), (1 << 40) + 999);
 }
 
 #[test]
