@@ -320,6 +320,10 @@ fn run(entries: Vec<Entry>, mut machine: Option<Machine>, tally: &mut Tally) -> 
         }
         naive.begin(version, clock_ms);
         naive.told = None;
+        if let Some(machine) = &mut machine {
+            // Trimming has a smaller budget than its entry. The marks that it did not reach stay.
+            machine.is_cut |= !naive.over_limit().is_empty();
+        }
         let (mut verbs, mut expected): (Vec<Op>, Vec<Outcome>) = (Vec::new(), Vec::new());
         let mut told: Vec<Step> = Vec::new();
         for op in &entry.ops {
