@@ -11,10 +11,9 @@ use crate::names::Name;
 use crate::read::loss_time_ms;
 use crate::reply::{Refusal, Reply};
 use crate::store::{Read, Store, StoreError};
-use crate::subs::skip::skip_lost;
 use crate::subs::sweep;
 use crate::tables::key::LogRow;
-use crate::tables::row::{self, Log};
+use crate::tables::row::{self, Log, Skipped};
 use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 use crate::versions::JOINS;
@@ -109,10 +108,12 @@ pub(super) fn skip_lost_offsets<S: Store>(
     }
     let start = tx.next_position(id)?;
     if loss_time_ms(start).is_some_and(|time_ms| tx.now_ms < time_ms.saturating_add(for_ms)) {
-        skip_lost(tx, id)?;
-        let log = log::state(tx, id)?;
-        log.base = 1;
-        log.start = start;
+        log::state(tx, id)?.base = 1;
+        // The first append skips the rest.
+        let queue = tx.queue(id)?;
+        if queue.next_position > 1 {
+            queue.skipped.push(Skipped { from: 1, to: queue.next_position });
+        }
     }
     Ok(())
 }

@@ -186,10 +186,7 @@ pub fn records(
     let row = queue_row(store, id)?;
     let LogBounds { base, start, stable, end } = bounds(store, id, &row)?;
     let (offset, mut at) = (wanted.offset, base.saturating_add(wanted.offset));
-    // A log that was created after a data loss can start above 0 without having deleted anything.
-    let is_deleted =
-        offset < start && row.published_from(row.former_last + 1) > row.published_from(base + start);
-    if is_deleted || offset > end && at > numbers_from(store)?.max(row.next_position) {
+    if offset < start || offset > end && at > numbers_from(store)?.max(row.next_position) {
         return Err(Refusal::OutOfRange { position: offset, first: start, next: end }.into());
     }
     let stop = base + if wanted.is_committed { stable } else { end };

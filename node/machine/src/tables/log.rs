@@ -29,7 +29,14 @@ impl Queue {
         if self.published_from(self.former_last + 1) == 0 {
             return LogBounds { base, start: 0, stable: 0, end: 0 };
         }
-        let start = first.max(self.log.map_or(0, |log| log.start.max(self.passed_to))).saturating_sub(base);
+        let mut first = first.max(self.log.map_or(0, |log| log.start.max(self.passed_to)));
+        // A consumer that waits before a gap has missed nothing, so its offset must stay in range.
+        for gap in self.skipped.iter().rev() {
+            if (gap.from..=gap.to).contains(&first) {
+                first = gap.from;
+            }
+        }
+        let start = first.saturating_sub(base);
         let [stable, end] =
             [self.stable_end(), self.next_position].map(|it| it.saturating_sub(base).max(start));
         LogBounds { base, start, stable, end }

@@ -48,12 +48,24 @@ fn log_created_soon_after_a_data_loss_does_not_reuse_offsets() {
         assert_eq!([world.bounds().start, world.bounds().end], [0; 2]);
         assert_eq!(offset(world.append(&[record("a", "1"), record("b", "1")], None)), first);
 
+        assert_eq!(world.bounds().start, 0);
         let stale = read::Wanted { offset: 1, bytes_max: 100, ..read::Wanted::default() };
         let found = read::records(&world.store, PARTITION, LOG, stale).expect("nothing was deleted");
         assert_eq!(found.stretches[0].offset, first.max(1));
         world.ok(super::trim(first + 2));
         assert!(read::records(&world.store, PARTITION, LOG, stale).is_err());
     }
+}
+
+#[test]
+fn offset_of_a_caught_up_consumer_stays_in_range_before_a_gap() {
+    let mut world = World::with_log(LogSettings::default());
+    world.append(&[record("a", "read")], None);
+    world.ok(BeginEpoch { numbers_from: 5001 });
+    world.append(&[record("a", "unread")], None);
+    world.ok(super::trim(5000));
+    assert_eq!(world.bounds().start, 1);
+    assert_eq!(world.records(true), [(5000, record("a", "unread"))]);
 }
 
 #[test]
