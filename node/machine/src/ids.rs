@@ -109,18 +109,24 @@ fn is_in_queue<S: Store>(
 /// Bytes of a position and an id.
 pub(crate) const PAIR_BYTES: usize = 24;
 
-/// A chunk is deleted: what points to its messages goes too, or with the ticks if the entry has no room for
-/// all of it. Until then it points to what is not in the queue, which is nothing.
-pub(crate) fn forget<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: &Chunk) -> Result<(), StoreError> {
+/// Encodes positions and ids for [`forget_some`].
+pub(crate) fn pairs(ids: impl Iterator<Item = (u64, u128)>) -> Bytes {
     let mut pairs = BytesMut::new();
-    for (position, id) in chunk.ids() {
+    for (position, id) in ids {
         pairs.put_u64(position);
         pairs.put_u128(id);
     }
+    pairs.freeze()
+}
+
+/// A chunk is deleted: what points to its messages goes too, or with the ticks if the entry has no room for
+/// all of it. Until then it points to what is not in the queue, which is nothing.
+pub(crate) fn forget<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: &Chunk) -> Result<(), StoreError> {
+    let pairs = pairs(chunk.ids());
     if tx.room(2) < (pairs.len() / PAIR_BYTES) as u64 {
-        return tx.rows.insert(&key::garbage_ids(queue, chunk.first), pairs.freeze());
+        return tx.rows.insert(&key::garbage_ids(queue, chunk.first), pairs);
     }
-    forget_some(tx, queue, pairs.freeze(), u64::MAX).map(drop)
+    forget_some(tx, queue, pairs, u64::MAX).map(drop)
 }
 
 /// Removes what points to messages that are gone, as far as there is room. Returns the rest.

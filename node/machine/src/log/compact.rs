@@ -11,15 +11,15 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
 
-use super::{Hidden, info, size, state};
+use super::{Hidden, info, size, split, state};
 use crate::command::Compaction;
 use crate::limits::{RETAIN_RECHECK_MS, SPARED_NEAR_QUOTA_MS};
-use crate::message::{DELAYED, EXPIRES, IDENTIFIED, KEYED, PRIORITISED, RecordFields};
+use crate::message::RecordFields;
 use crate::quotas;
 use crate::store::{Read, Store, StoreError};
 use crate::subs::runs::{self, State};
 use crate::subs::{chunks, sweep};
-use crate::tables::chunk::{self, Chunk, Columns};
+use crate::tables::chunk::{self, Chunk};
 use crate::tables::hash::hash_of;
 use crate::tables::key::{Fields, LogRow};
 use crate::tables::row::{self, LogChunk};
@@ -89,7 +89,7 @@ fn index<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, settings: Compaction) -> Res
         return Ok(Progress::WaitsUntil(due_ms));
     }
     let from = log.indexed_to.max(chunk.first);
-    let Some(mut to) = step_end(tx, id, &chunk, from)? else {
+    let Some(mut to) = step_end(tx, id, &chunk, from, is_expired)? else {
         return Ok(Progress::WaitsUntil(tx.now_ms.saturating_add(BLOCKED_RETRY_MS)));
     };
     let Hidden { mut info, is_aborted, .. } = Hidden::of(&tx.rows, id, true, &chunk)?;
@@ -135,6 +135,7 @@ fn step_end<S: Store>(
     id: QueueId,
     chunk: &Chunk,
     from: u64,
+    is_expired: bool,
 ) -> Result<Option<u64>, StoreError> {
     let to = chunk.end().min(from + STEP_MESSAGES);
     if !chunks::is_needed(tx, id, chunk)? {
@@ -142,6 +143,10 @@ fn step_end<S: Store>(
     }
     if tx.version < JOINS || is_unread(tx, id, chunk)? {
         return Ok(None);
+    }
+    // One message in retry must not stop retention. Its subscription keeps it even if it is marked.
+    if is_expired {
+        return Ok(Some(to));
     }
     let subs = tx.queue(id)?.subs.clone();
     let to = to.min(from + PARKED_RUNS_MAX.div_ceil(subs.len() as u64));
@@ -202,6 +207,20 @@ pub(crate) fn after_unpin<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, first: u64)
         return Ok(());
     }
     chunk::at(&tx.rows, id, first)?.map_or(Ok(()), |chunk| resume(tx, id, &chunk))
+}
+
+/// The size of a chunk that compaction would rewrite but for its pending copies, or else 0.
+pub(crate) fn pinned_bytes<S: Store>(tx: &Tx<'_, S>, id: QueueId, first: u64) -> Result<u64, StoreError> {
+    if tx.version < JOINS {
+        return Ok(0);
+    }
+    // Not counted, so that copies from other queues cost what they did.
+    let info = row::get::<LogChunk>(tx.rows.uncounted(), &key::log_row(id, LogRow::Chunk, first))?;
+    let Some(info) = info else { return Ok(0) };
+    match chunk::at(&tx.rows, id, first)?.filter(|chunk| is_sparse(chunk, &info)) {
+        Some(chunk) => Ok(chunk.bytes(chunk.first, chunk.end())),
+        None => Ok(0),
+    }
 }
 
 fn is_sparse(chunk: &Chunk, info: &LogChunk) -> bool {
@@ -353,44 +372,9 @@ fn rewrite<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, _: Compaction) -> Result<P
     } else if tx.version >= JOINS && info.has_tombstones && chunk.end() <= state(tx, id)?.purged_to {
         remove_tombstones(tx, id, &chunk, info)?;
         resume(tx, id, &chunk)?;
-    } else if !chunk.has(DELAYED | EXPIRES | PRIORITISED | IDENTIFIED) && tx.queue(id)?.ready_limit.is_none()
-    {
-        // The others have rows that depend on their chunk. They stay until all their messages are removed.
-        split(tx, id, &chunk, &info)?;
+    } else if split::is_possible(tx, id, &chunk)? {
+        split::split(tx, id, &chunk, &info)?;
         sweep::after_split(tx, id, &chunk)?;
     }
     Ok(Progress::Made)
-}
-
-/// Replaces a chunk by its stretches of remaining messages. They keep their places in the queue's bytes.
-fn split<S: Store>(
-    tx: &mut Tx<'_, S>,
-    id: QueueId,
-    chunk: &Chunk,
-    info: &LogChunk,
-) -> Result<(), StoreError> {
-    let body = chunk::body(&tx.rows, id, chunk)?;
-    tx.rows.delete(&key::chunk(id, chunk.first))?;
-    tx.rows.delete(&key::log_row(id, LogRow::Chunk, chunk.first))?;
-    chunks::forget_with(tx, id, chunk)?;
-    size::subtract(tx.queue(id)?, chunk, info);
-    let kept = Vec::from_iter((chunk.first..chunk.end()).filter(|at| !info.is_removed(at - chunk.first)));
-    for stretch in kept.chunk_by(|one, next| one + 1 == *next) {
-        let (first, end) = (stretch[0], stretch[0] + stretch.len() as u64);
-        let bytes = Bytes::copy_from_slice(&chunk.stretch(&body, first, end)?);
-        let lengths = Vec::from_iter(stretch.iter().map(|at| chunk.bytes(*at, at + 1) as u32));
-        let lanes = stretch.iter().filter(|_| chunk.has(KEYED)).map(|at| chunk.lane(*at)).collect();
-        let (forwarded, saved_before) = (chunk.was_forwarded(), chunk.saved_up_to(first));
-        let columns = Columns { lanes, forwarded, saved_before, ..Columns::default() };
-        let row =
-            Chunk::encode(chunk.published_at_ms(), chunk.bytes_up_to(first), &lengths, &bytes, &columns);
-        tx.namespace(id.namespace)?.bytes += bytes.len() as u64;
-        tx.rows.insert(&key::chunk(id, first), row.clone())?;
-        tx.rows.insert(&key::body(id, first), bytes)?;
-        // Its transaction has committed, or nothing would remain.
-        let info = LogChunk { removed: Vec::new(), transaction: 0, ..*info };
-        size::add(tx.queue(id)?, &Chunk::decode(&key::chunk(id, first), row)?, &info);
-        tx.put_message(&key::log_row(id, LogRow::Chunk, first), &info)?;
-    }
-    Ok(())
 }

@@ -4,6 +4,7 @@
 
 pub(crate) mod compact;
 pub(crate) mod size;
+mod split;
 
 use crate::store::{Read, Store, StoreError};
 use crate::tables::chunk::Chunk;

@@ -214,10 +214,13 @@ impl Copier {
             return Ok(Sent::Blocked(Blocked::NotPermitted));
         }
         let message = self.read(tx, of, number)?;
+        // Otherwise the copy would wait for compaction, which waits for the copy.
+        tx.copy_allowance = crate::log::compact::pinned_bytes(tx, of.source(), of.chunk)?;
         let sent = match &of.dead_letter {
             Some(to) => dead_letter::publish(tx, (of, number), to, &message, has_waited, permits)?,
             None => forward_rule::publish(tx, of, of.first_position + number as u64, message)?,
         };
+        tx.copy_allowance = 0;
         take_noted(tx, &mut self.fresh);
         Ok(sent)
     }

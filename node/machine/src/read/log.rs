@@ -131,6 +131,8 @@ fn info(store: &impl Read, id: QueueId, name: &str) -> Result<LogInfo, StoreErro
 fn bounds(store: &impl Read, id: QueueId, row: &Queue) -> Result<LogBounds, StoreError> {
     let first = match row.log {
         Some(_) => 0,
+        // As in a compacted topic, replacing a message does not put its offset out of range.
+        None if row.settings.retain.latest_per_key => row.passed_to,
         None => chunk::from(store, id, 0)?.map_or(row.next_position, |chunk| chunk.first),
     };
     let bounds = row.log_bounds(first);

@@ -30,8 +30,12 @@ pub(crate) fn check_room<S: Store>(
         outbox::check_pressure(tx.queue(queue)?)?;
     }
     let more = if tx.joining >= Joining::Exempt { 0 } else { more };
-    let counts = tx.namespace(queue.namespace)?;
-    quotas::check_bytes(&if is_copy { Namespace { pinned_bytes: 0, ..*counts } } else { *counts }, more)?;
+    let mut counts: Namespace = *tx.namespace(queue.namespace)?;
+    if is_copy {
+        counts.pinned_bytes = 0;
+        counts.bytes = counts.bytes.saturating_sub(tx.copy_allowance);
+    }
+    quotas::check_bytes(&counts, more)?;
     if lengths.is_empty() || !is_limited(tx, queue)? || is_excepted(tx, queue, lengths)? {
         return Ok(());
     }

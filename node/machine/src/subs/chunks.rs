@@ -115,6 +115,17 @@ pub(crate) fn forget_with<S: Store>(
     queue: QueueId,
     chunk: &Chunk,
 ) -> Result<(), StoreError> {
+    forget_accounts(tx, queue, chunk)?;
+    ids::forget(tx, queue, chunk)?;
+    forward::forget_body(tx, queue, chunk.first)
+}
+
+/// Removes a chunk's expiry timers, and its share of the byte counts.
+pub(crate) fn forget_accounts<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    chunk: &Chunk,
+) -> Result<(), StoreError> {
     for (time_ms, first, _) in expiries(chunk) {
         // Those that have fallen due are gone already.
         tx.rows.delete(&key::deadline_expiry(time_ms, queue, first))?;
@@ -122,9 +133,7 @@ pub(crate) fn forget_with<S: Store>(
     let omitted = shared::link_of(tx, queue, chunk.first)?.map_or(0, |link| link.omitted().into());
     let counts = tx.namespace(queue.namespace)?;
     counts.bytes = (counts.bytes + omitted).saturating_sub(chunk.bytes(chunk.first, chunk.end()));
-    ready_limit::forget_sizes(tx, queue, chunk.first)?;
-    ids::forget(tx, queue, chunk)?;
-    forward::forget_body(tx, queue, chunk.first)
+    ready_limit::forget_sizes(tx, queue, chunk.first)
 }
 
 /// The expiries of a chunk: time, first position and number of messages, for each stretch of messages that

@@ -35,7 +35,7 @@ fn with_segment(bytes: u64, retention_bytes: u64) -> LogSettings {
     LogSettings { configs, retention_bytes, ..compacted() }
 }
 
-fn set_quota(world: &mut World, bytes: u64) {
+pub(super) fn set_quota(world: &mut World, bytes: u64) {
     let quotas = Some(Quotas { bytes, ..Quotas::default() });
     world.ok(PutNamespace { name: "default".into(), revision: 1, quotas });
 }
@@ -250,4 +250,41 @@ fn large_batches_supersede_each_other_before_a_tick_has_run() {
     }
     world.pass(0);
     assert_eq!(chunks(&world), 3, "a batch has two chunks, and the first keeps one for its last key");
+}
+
+#[test]
+fn replaced_message_stays_in_range() {
+    let mut world = with_latest_per_key();
+    (0..3).for_each(|_| _ = world.append(&large("a"), None));
+    assert_eq!(world.bounds().start, 0);
+    assert_eq!(offsets(&world), [2]);
+}
+
+#[test]
+fn compaction_frees_replaced_messages_that_have_ids_delays_and_expiries() {
+    let mut world = World::with_log(compacted());
+    let message = |number: u64| Message {
+        key: "k".into(),
+        id: number.to_string(),
+        body: vec![0; 1000].into(),
+        delay_ms: 5 * LAG_MS,
+        ttl_ms: LAG_MS + number,
+        ..Message::default()
+    };
+    let publish = |numbers: std::ops::Range<u64>| {
+        let (lengths, messages) =
+            Publish::pack(&Vec::from_iter(numbers.map(|it| message(it).encode_to_vec())));
+        let attributes = quorate_machine::message::attributes(&message(0));
+        Publish { queue: LOG.into(), lengths, messages, attributes, ..Publish::default() }
+    };
+    world.ok(publish(0..10));
+    world.pass(LAG_MS);
+    assert_eq!(read::namespace(&world.store, "default").expect("it exists").bytes / 1000, 1);
+
+    world.ok(subscribe("default"));
+    world.ok(publish(9..10));
+    let stat = |world: &World| read::stat(&world.store, "", LOG, "").expect("it exists");
+    assert_eq!(stat(&world).delayed, 1, "it keeps its delay, and its id");
+    world.pass(6 * LAG_MS);
+    assert_eq!(stat(&world).length, 0);
 }

@@ -5,7 +5,7 @@ use quorate_machine::command::{
     Settings, Unpark,
 };
 
-use super::limits::{chunks, large, offsets};
+use super::limits::{chunks, large, offsets, set_quota};
 use super::*;
 use crate::common::attach;
 
@@ -126,7 +126,27 @@ fn pending_copy_delays_only_the_rewrite_of_its_own_batch() {
     world.pass(LAG_MS);
     assert_eq!(large_records(&world), 2);
 
+    // The copy fits only once compaction has rewritten its batch.
     world.ok(Purge { name: "dead".into(), ..Purge::default() });
+    set_quota(&mut world, 2000);
     world.pass(TOMBSTONE_MS);
     assert_eq!(large_records(&world), 1);
+}
+
+#[test]
+fn unfinished_record_does_not_stop_retention_and_stays_in_its_subscription() {
+    let retention_ms = LAG_MS / 2;
+    let mut world = World::with_log(LogSettings { retention_ms, ..compacted() });
+    let settings = Settings { order: Order::None.into(), ..Settings::default() };
+    world.ok(CreateSub { settings, ..subscribe("default") });
+    (0..4).for_each(|_| _ = world.append(&large("a"), None));
+    world.ok(attach(LOG, 1, 4));
+    let got = world.got();
+    got[1..].iter().for_each(|one| world.settle_one(*one, Outcome::Ack));
+    world.pass(retention_ms);
+    assert_eq!(chunks(&world), 1);
+
+    world.settle_one(got[0], Outcome::Release);
+    world.settle_one(world.got()[0], Outcome::Ack);
+    assert_eq!(chunks(&world), 0);
 }
