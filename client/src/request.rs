@@ -33,6 +33,8 @@ pub const REPLY_PARTITION: &str = "quorate-reply-partition";
 const KEPT: Duration = Duration::from_secs(60);
 /// How long a partition may take to answer before further ones are asked.
 const PROBE_DELAY: Duration = Duration::from_millis(50);
+/// Once full partitions have refused this much of one request, no other is tried.
+const RESENT_BYTES_MAX: usize = 1 << 20;
 
 impl<T, C: Codec<T>> Queue<T, C> {
     /// Publishes a request and waits up to `at_most`, with millisecond precision, for the reply. The consumer
@@ -91,10 +93,17 @@ impl<T, C: Codec<T>> Queue<T, C> {
     }
 
     /// Publishes a request, and returns the client of the partition in which its reply is written.
-    async fn send_request(&self, body: Bytes, mut meta: Meta, key: &str) -> Result<Core, Error> {
+    async fn send_request(
+        &self,
+        body: Bytes,
+        mut meta: Meta,
+        key: &str,
+        end: Instant,
+    ) -> Result<Core, Error> {
         meta.headers.retain(|(name, _)| name != REPLY_PARTITION);
         let mut candidates = self.candidates(&meta).await?;
         let mut full = None;
+        let mut sent_bytes = 0;
         loop {
             let mut core = self.core().unbound();
             let mut meta = meta.clone();
@@ -105,6 +114,15 @@ impl<T, C: Codec<T>> Queue<T, C> {
                 meta.headers.push((REPLY_PARTITION.into(), partition.to_string().into()));
                 core = self.core().partition(partition);
             }
+            if let Some(error) = full.take() {
+                meta.ttl = Some(
+                    end.checked_duration_since(Instant::now())
+                        .filter(|left| left.as_millis() > 0)
+                        .ok_or(error)?,
+                );
+            }
+            sent_bytes += body.len();
+            let may_resend = !candidates.is_empty() && sent_bytes < RESENT_BYTES_MAX;
             let transaction = Transaction::new(core.clone()).push(
                 self.name(),
                 Ok(body.clone()),
@@ -112,7 +130,7 @@ impl<T, C: Codec<T>> Queue<T, C> {
                 meta,
             );
             match transaction.commit().await {
-                Err(error) if error.is_backpressure() && !candidates.is_empty() => full = Some(error),
+                Err(error) if error.is_backpressure() && may_resend => full = Some(error),
                 Ok(done) if core.calls.bound().is_none() && done.receipts().any(|it| it.position == 0) => {
                     core.counts().forget(self.name());
                     let why = "the queue has just been partitioned, so this request cannot be answered";
@@ -130,7 +148,7 @@ impl<T, C: Codec<T>> Queue<T, C> {
         let key = format!("{REPLY_PREFIX}{}", drawn.map(|byte| format!("{byte:02x}")).concat());
         let Message { value, meta } = message.header(REPLY_TO, key.clone()).ttl(at_most);
         let body = self.codec.encode(&value).map_err(Error::Encode)?;
-        let core = Box::pin(self.send_request(body, meta, &key)).await?;
+        let core = Box::pin(self.send_request(body, meta, &key, end)).await?;
         let left = end.saturating_duration_since(Instant::now());
         let answer = Kv::new(core.calls.clone()).wait(&key, 0, left).await?;
         answer.ok_or_else(|| Error::OutOfTime { waited: at_most, last: "no reply received".into() })

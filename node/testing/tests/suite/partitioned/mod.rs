@@ -8,6 +8,7 @@ mod flow;
 mod joins;
 mod outage;
 mod raising;
+mod requests;
 mod steps;
 mod transit;
 
