@@ -67,28 +67,10 @@ fn with_released_names(field: &str) -> String {
 
 #[test]
 fn fields_of_each_format_version_match_the_recorded_list() {
-    let mut files: Vec<PathBuf> = std::fs::read_dir(at("src/command"))
-        .expect("the commands")
-        .map(|e| e.expect("a file").path())
-        .collect();
-    files.extend(
-        [
-            "src/tables/row.rs",
-            "src/tables/user.rs",
-            "src/tables/namespace.rs",
-            "src/tables/failures.rs",
-            "src/tables/forward.rs",
-            "src/tables/outbox.rs",
-            "src/tables/receipt.rs",
-            "src/tables/sub.rs",
-            "src/tables/topology.rs",
-            "src/tables/transit.rs",
-            "src/tables/consumer.rs",
-            "src/reply.rs",
-            "src/message.rs",
-        ]
-        .map(at),
-    );
+    let folders = ["src/command", "src/tables"].map(|path| std::fs::read_dir(at(path)).expect("a folder"));
+    let mut files: Vec<PathBuf> = folders.into_iter().flatten().map(|e| e.expect("a file").path()).collect();
+    files.retain(|path| path.is_file());
+    files.extend(["src/catalogue.rs", "src/reply.rs", "src/message.rs"].map(at));
     let found: BTreeSet<String> = files
         .iter()
         .flat_map(|file| fields(&std::fs::read_to_string(file).expect("a source file")))
