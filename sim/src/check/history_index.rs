@@ -137,12 +137,19 @@ pub(super) struct Past<'a> {
     pub(super) deliveries: Vec<Delivery<'a>>,
     /// Names that a call to delete mentions.
     pub(super) deleted: BTreeSet<&'a str>,
+    /// Queues and positions that were parked when a data loss cut the history short of the final peek.
+    pub(super) parked_at_end: Vec<(String, u64)>,
 }
 
 impl<'a> Past<'a> {
     pub(super) fn of(events: &'a [Event]) -> Self {
-        let mut past =
-            Past { events, ops: BTreeMap::new(), deliveries: Vec::new(), deleted: BTreeSet::new() };
+        let mut past = Past {
+            events,
+            ops: BTreeMap::new(),
+            deliveries: Vec::new(),
+            deleted: BTreeSet::new(),
+            parked_at_end: Vec::new(),
+        };
         for (place, event) in events.iter().enumerate() {
             past.take(place, event);
         }
@@ -217,6 +224,11 @@ impl<'a> Past<'a> {
         }
         for delivery in &self.deliveries {
             named(&mut queues, delivery.queue).deliveries.push(*delivery);
+        }
+        for (name, position) in &self.parked_at_end {
+            if let Some(queue) = queues.get_mut(name.as_str()) {
+                queue.parked.push((self.events.len(), *position));
+            }
         }
         for queue in queues.values_mut().filter(|queue| self.deleted.contains(queue.name)) {
             queue.doubt_refusals(self);

@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use quorate_model::naive::At;
+use quorate_model::namespaces::{parts, stored};
+
 use super::history_index::Past;
 use super::shard::Applying;
 use super::{Checker, backups, blackbox, coverage, lease_expiry, linearizability};
@@ -20,8 +23,11 @@ impl Checker {
                 self.groups.values().find(|group| group.holds(site)).and_then(|group| group.lost_at);
             events.retain(|event| lost_at.is_none_or(|lost_at| event.at < lost_at));
         }
-        let pasts: BTreeMap<&str, Past<'_>> =
+        let mut pasts: BTreeMap<&str, Past<'_>> =
             sites.iter().map(|(site, events)| (&**site, Past::of(events))).collect();
+        for group in self.groups.values().filter(|group| group.lost_at.is_some()) {
+            pasts.iter_mut().for_each(|(site, past)| past.parked_at_end.extend(group.parked(site)));
+        }
         self.witness(&pasts);
         for past in pasts.values() {
             blackbox::check(past, &mut self.report);
@@ -64,6 +70,18 @@ impl Checker {
 }
 
 impl Applying {
+    /// The queues and positions that the model has parked in the default subscriptions of a site.
+    fn parked(&self, site: &str) -> Vec<(String, u64)> {
+        let mut found = Vec::new();
+        for (path, queue) in &self.replay.naive.queues {
+            let (namespace, name) = parts(path);
+            let Some(sub) = queue.subs.get("default").filter(|_| namespace == stored(site)) else { continue };
+            let parked = sub.open().filter(|row| row.at == At::Parked { blocks: false });
+            found.extend(parked.map(|row| (name.to_owned(), row.position)));
+        }
+        found
+    }
+
     /// Whether it has stored this namespace or partition.
     fn holds(&self, site: &str) -> bool {
         self.replay.facts.contains_key(site)

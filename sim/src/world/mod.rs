@@ -90,6 +90,8 @@ impl World {
             .tick_duration(TICK)
             .simulation_duration(Duration::from_secs(1 << 30))
             .tcp_capacity(1 << 20)
+            // turmoil never frees the port of a refused connection.
+            .ephemeral_ports(10_000..=u16::MAX)
             .min_message_latency(options.latency.0)
             .max_message_latency(options.latency.1)
             .epoch(std::time::UNIX_EPOCH + Duration::from_secs(interpose::EPOCH_S))
