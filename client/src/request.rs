@@ -11,7 +11,7 @@ use futures::future::select_ok;
 use quorate_terms::partitions::REPLY_PREFIX;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::codec::Codec;
 use crate::consumer::Delivery;
@@ -33,12 +33,14 @@ pub const REPLY_PARTITION: &str = "quorate-reply-partition";
 const KEPT: Duration = Duration::from_secs(60);
 /// How long a partition may take to answer before further ones are asked.
 const PROBE_DELAY: Duration = Duration::from_millis(50);
+/// A TTL of 0 would mean none.
+const TTL_MIN: Duration = Duration::from_millis(1);
 /// Once full partitions have refused this much of one request, no other is tried.
 const RESENT_BYTES_MAX: usize = 1 << 20;
 
 impl<T, C: Codec<T>> Queue<T, C> {
     /// Publishes a request and waits up to `at_most`, with millisecond precision, for the reply. The consumer
-    /// replies with [`Transaction::reply`]. The request's TTL is `at_most`. The reply is a JSON value of at
+    /// replies with [`Transaction::reply`]. The request expires after that. The reply is a JSON value of at
     /// most 64 KiB.
     ///
     /// # Errors
@@ -107,20 +109,21 @@ impl<T, C: Codec<T>> Queue<T, C> {
         loop {
             let mut core = self.core().unbound();
             let mut meta = meta.clone();
-            let partition = take_reachable(&core, &mut candidates, key).await;
-            if let Some(partition) = partition.map_err(|error| full.take().unwrap_or(error))? {
+            let partition = match full.take() {
+                None if candidates.len() <= 1 => candidates.pop(),
+                None => Some(take_reachable(&core, &mut candidates, key).await?),
+                Some(refusal) => match timeout_at(end, take_reachable(&core, &mut candidates, key)).await {
+                    Ok(Ok(partition)) if Instant::now() + TTL_MIN < end => Some(partition),
+                    _ => return Err(refusal),
+                },
+            };
+            if let Some(partition) = partition {
                 // Explicit, so that it stays there even if the queue has just gained partitions.
                 meta.set_partition(Some(partition));
                 meta.headers.push((REPLY_PARTITION.into(), partition.to_string().into()));
                 core = self.core().partition(partition);
             }
-            if let Some(error) = full.take() {
-                meta.ttl = Some(
-                    end.checked_duration_since(Instant::now())
-                        .filter(|left| left.as_millis() > 0)
-                        .ok_or(error)?,
-                );
-            }
+            meta.ttl = Some(end.saturating_duration_since(Instant::now()).max(TTL_MIN));
             sent_bytes += body.len();
             let may_resend = !candidates.is_empty() && sent_bytes < RESENT_BYTES_MAX;
             let transaction = Transaction::new(core.clone()).push(
@@ -146,7 +149,7 @@ impl<T, C: Codec<T>> Queue<T, C> {
         let mut drawn = [0; 16];
         self.core().calls.router.random().fill(&mut drawn);
         let key = format!("{REPLY_PREFIX}{}", drawn.map(|byte| format!("{byte:02x}")).concat());
-        let Message { value, meta } = message.header(REPLY_TO, key.clone()).ttl(at_most);
+        let Message { value, meta } = message.header(REPLY_TO, key.clone());
         let body = self.codec.encode(&value).map_err(Error::Encode)?;
         let core = Box::pin(self.send_request(body, meta, &key, end)).await?;
         let left = end.saturating_duration_since(Instant::now());
@@ -157,10 +160,7 @@ impl<T, C: Codec<T>> Queue<T, C> {
 
 /// Removes the first candidate that answers a read. A publish cannot serve as the probe: one that has no
 /// answer may still be stored.
-async fn take_reachable(core: &Core, candidates: &mut Vec<u32>, key: &str) -> Result<Option<u32>, Error> {
-    if candidates.len() <= 1 {
-        return Ok(candidates.pop());
-    }
+async fn take_reachable(core: &Core, candidates: &mut Vec<u32>, key: &str) -> Result<u32, Error> {
     let probe = |(index, partition): (usize, u32)| {
         Box::pin(async move {
             if index > 0 {
@@ -171,7 +171,7 @@ async fn take_reachable(core: &Core, candidates: &mut Vec<u32>, key: &str) -> Re
         })
     };
     let (index, _) = select_ok(candidates.iter().copied().enumerate().map(probe)).await?;
-    Ok(Some(candidates.remove(index)))
+    Ok(candidates.remove(index))
 }
 
 impl<T> Delivery<T> {

@@ -223,3 +223,16 @@ async fn request_without_a_key_avoids_a_partition_that_is_down_or_full() {
     }
     worker.stop().await.unwrap();
 }
+
+#[tokio::test]
+async fn request_reports_the_full_partition_if_the_other_is_down() {
+    let cluster = TestCluster::start().await;
+    let settings = quorate_client::QueueSettings { max_length: Some(1), ..Default::default() };
+    cluster.client().queues().create_partitioned("q", 2, 0, Default::default(), settings).await.unwrap();
+    publish(&cluster.client(), [Message::new(0).partition(0)]).await;
+    let cut = Cut::default();
+    cut.cut.send_replace(true);
+    let client = Client::builder().endpoints(cluster.endpoints()).connector(cut).build().unwrap();
+    let error = client.queue::<u32>("q").request::<u32>(1u32, Duration::from_secs(2)).await.unwrap_err();
+    assert!(error.is_backpressure(), "{error}");
+}
