@@ -2,9 +2,9 @@
 //!
 //! One cursor indexes keys, and marks the message that each replaces as removed. A second one follows it and
 //! marks tombstones. A chunk of which half is marked is replaced by the stretches that remain, at their
-//! positions. Compaction waits for open transactions, and for every subscription to finish or park a
-//! message. A parked one is only marked, and keeps its chunk. Retention waits until the chunks after a kept
-//! one are indexed; otherwise a replaced message could outlive its replacement.
+//! positions. Compaction waits for open transactions, and for every subscription's cursor. An unfinished
+//! message is only marked: its subscription still delivers it, and keeps its chunk. Retention waits until the
+//! chunks after a kept one are indexed; otherwise a replaced message could outlive its replacement.
 
 use std::collections::BTreeMap;
 
@@ -13,11 +13,11 @@ use quorate_simpoint::{Bug, planted};
 
 use super::{Hidden, info, size, split, state};
 use crate::command::Compaction;
-use crate::limits::{RETAIN_RECHECK_MS, SPARED_NEAR_QUOTA_MS};
+use crate::limits::{COPIES_RESERVE_BYTES, RETAIN_RECHECK_MS, SPARED_NEAR_QUOTA_MS};
 use crate::message::RecordFields;
+use crate::ops::log_settings;
 use crate::quotas;
 use crate::store::{Read, Store, StoreError};
-use crate::subs::runs::{self, State};
 use crate::subs::{chunks, sweep};
 use crate::tables::chunk::{self, Chunk};
 use crate::tables::hash::hash_of;
@@ -31,8 +31,6 @@ use crate::versions::JOINS;
 const STEP_MESSAGES: u64 = 256;
 /// How often compaction looks whether a subscription has finished with a chunk.
 const BLOCKED_RETRY_MS: u64 = 10_000;
-/// The most runs that a step reads, in all subscriptions together.
-const PARKED_RUNS_MAX: u64 = 4096;
 
 enum Progress {
     Made,
@@ -89,9 +87,10 @@ fn index<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, settings: Compaction) -> Res
         return Ok(Progress::WaitsUntil(due_ms));
     }
     let from = log.indexed_to.max(chunk.first);
-    let Some(mut to) = step_end(tx, id, &chunk, from, is_expired)? else {
+    if chunks::is_needed(tx, id, &chunk)? && (tx.version < JOINS || is_unread(tx, id, &chunk)?) {
         return Ok(Progress::WaitsUntil(tx.now_ms.saturating_add(BLOCKED_RETRY_MS)));
-    };
+    }
+    let mut to = chunk.end().min(from + STEP_MESSAGES);
     let Hidden { mut info, is_aborted, .. } = Hidden::of(&tx.rows, id, true, &chunk)?;
     let due_ms = chunk.published_at_ms().saturating_add(spared_for_ms(tx, id, &chunk, &info)?);
     if due_ms > tx.now_ms && !is_expired {
@@ -129,41 +128,6 @@ fn index<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, settings: Compaction) -> Res
     Ok(Progress::Made)
 }
 
-/// The end of the next step in a chunk, or `None` if a subscription has yet to finish or park its messages.
-fn step_end<S: Store>(
-    tx: &mut Tx<'_, S>,
-    id: QueueId,
-    chunk: &Chunk,
-    from: u64,
-    is_expired: bool,
-) -> Result<Option<u64>, StoreError> {
-    let to = chunk.end().min(from + STEP_MESSAGES);
-    if !chunks::is_needed(tx, id, chunk)? {
-        return Ok(Some(to));
-    }
-    if tx.version < JOINS || is_unread(tx, id, chunk)? {
-        return Ok(None);
-    }
-    // One message in retry must not stop retention. Its subscription keeps it even if it is marked.
-    if is_expired {
-        return Ok(Some(to));
-    }
-    let subs = tx.queue(id)?.subs.clone();
-    let to = to.min(from + PARKED_RUNS_MAX.div_ceil(subs.len() as u64));
-    for sub in subs {
-        let sub = SubId { queue: id, sub };
-        let mut end = to;
-        while let Some(run) = runs::before(&tx.rows, sub, end)?.filter(|run| run.end() > from) {
-            // A waiting message is parked with its key, or follows one that compaction waits for.
-            if !matches!(run.state, State::Parked | State::Blocked | State::Waiting) {
-                return Ok(None);
-            }
-            end = run.first;
-        }
-    }
-    Ok(Some(to))
-}
-
 /// Whether some subscription's cursor has yet to pass the chunk.
 fn is_unread<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -> Result<bool, StoreError> {
     for sub in tx.queue(id)?.subs.clone() {
@@ -193,7 +157,7 @@ pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -
     }
     let Some(log) = tx.queue(id)?.log.filter(|log| chunk.first < log.indexed_to) else { return Ok(()) };
     let info = info(&tx.rows, id, chunk)?;
-    let has_work = is_sparse(chunk, &info) || info.has_tombstones && chunk.end() <= log.purged_to;
+    let has_work = is_sparse(chunk, &info, tx.version) || info.has_tombstones && chunk.end() <= log.purged_to;
     if has_work && !chunks::is_needed(tx, id, chunk)? {
         tx.rows.put(&key::log_row(id, LogRow::Sparse, chunk.first), Bytes::new())?;
         wake(tx, id, tx.now_ms)?;
@@ -209,22 +173,23 @@ pub(crate) fn after_unpin<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, first: u64)
     chunk::at(&tx.rows, id, first)?.map_or(Ok(()), |chunk| resume(tx, id, &chunk))
 }
 
-/// The size of a chunk that compaction would rewrite but for its pending copies, or else 0.
-pub(crate) fn pinned_bytes<S: Store>(tx: &Tx<'_, S>, id: QueueId, first: u64) -> Result<u64, StoreError> {
+/// By how much a copy from this chunk may exceed the byte quota. It, and the copies behind it, keep
+/// compaction from freeing their chunks.
+pub(crate) fn copy_allowance<S: Store>(tx: &Tx<'_, S>, id: QueueId, first: u64) -> Result<u64, StoreError> {
     if tx.version < JOINS {
         return Ok(0);
     }
     // Not counted, so that copies from other queues cost what they did.
-    let info = row::get::<LogChunk>(tx.rows.uncounted(), &key::log_row(id, LogRow::Chunk, first))?;
-    let Some(info) = info else { return Ok(0) };
-    match chunk::at(&tx.rows, id, first)?.filter(|chunk| is_sparse(chunk, &info)) {
-        Some(chunk) => Ok(chunk.bytes(chunk.first, chunk.end())),
-        None => Ok(0),
+    if log_settings(tx.rows.uncounted(), id)?.is_none_or(|log| log.compaction.is_none()) {
+        return Ok(0);
     }
+    let chunk = chunk::at(&tx.rows, id, first)?;
+    Ok(COPIES_RESERVE_BYTES + chunk.map_or(0, |chunk| chunk.bytes(chunk.first, chunk.end())))
 }
 
-fn is_sparse(chunk: &Chunk, info: &LogChunk) -> bool {
+fn is_sparse(chunk: &Chunk, info: &LogChunk, version: u32) -> bool {
     2 * info.removed_count() >= chunk.count()
+        || version >= JOINS && 2 * size::removed_bytes(chunk, info) > chunk.bytes(chunk.first, chunk.end())
 }
 
 /// Replaced records must not use up the byte quota.
@@ -320,7 +285,7 @@ fn remove<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, positions: &[u64]) -> Resul
         positions.into_iter().for_each(|position| info.remove(position - first));
         size::add(tx.queue(id)?, &chunk, &info);
         tx.put_message(&key::log_row(id, LogRow::Chunk, first), &info)?;
-        if is_sparse(&chunk, &info) {
+        if is_sparse(&chunk, &info, tx.version) {
             tx.rows.put(&key::log_row(id, LogRow::Sparse, first), Bytes::new())?;
         }
     }

@@ -36,10 +36,13 @@ pub(crate) fn weights(queue: &Queue, chunk: &Chunk, info: &LogChunk) -> [u64; 2]
     if chunk.first < queue.passed_to {
         return [0; 2];
     }
-    let marked = (0..chunk.count().min(8 * info.removed.len() as u64)).filter(|nth| info.is_removed(*nth));
-    let removed: u64 = marked.map(|nth| chunk.bytes(chunk.first + nth, chunk.first + nth + 1)).sum();
-    let weight = (chunk.bytes(chunk.first, chunk.end()) - removed) * info.byte_weight;
+    let weight = (chunk.bytes(chunk.first, chunk.end()) - removed_bytes(chunk, info)) * info.byte_weight;
     [weight, if queue.log.is_some_and(|log| chunk.end() > log.indexed_to) { weight } else { 0 }]
+}
+
+pub(super) fn removed_bytes(chunk: &Chunk, info: &LogChunk) -> u64 {
+    let marked = (0..chunk.count().min(8 * info.removed.len() as u64)).filter(|nth| info.is_removed(*nth));
+    marked.map(|nth| chunk.bytes(chunk.first + nth, chunk.first + nth + 1)).sum()
 }
 
 /// Counts a chunk that is new, or has just changed.

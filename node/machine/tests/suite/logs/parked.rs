@@ -22,7 +22,7 @@ fn consume(world: &mut World, number: u8, outcomes: impl IntoIterator<Item = Out
 }
 
 #[test]
-fn compaction_waits_for_a_leased_record_but_not_for_a_parked_one() {
+fn compaction_passes_an_unfinished_record_which_its_subscription_keeps() {
     let mut world = World::with_log(compacted());
     let settings = Settings { order: Order::None.into(), ..Settings::default() };
     world.ok(CreateSub { settings, ..subscribe("default") });
@@ -31,9 +31,10 @@ fn compaction_waits_for_a_leased_record_but_not_for_a_parked_one() {
     let got = world.got();
     got[1..].iter().for_each(|one| world.settle_one(*one, Outcome::Ack));
     world.pass(LAG_MS);
-    assert_eq!(offsets(&world), [0, 1, 2, 3]);
+    assert_eq!((offsets(&world), chunks(&world)), (vec![3], 2));
 
-    world.settle_one(got[0], Outcome::Park);
+    world.settle_one(got[0], Outcome::Release);
+    world.settle_one(world.got()[0], Outcome::Park);
     world.pass(TOMBSTONE_MS);
     assert_eq!((offsets(&world), chunks(&world)), (vec![3], 2));
     let (parked, _) = read::peek(&world.store, "", LOG, "", 0, 9, None).expect("it exists");
@@ -94,7 +95,7 @@ fn retention_does_not_revive_keys_in_a_batch_that_is_kept_for_a_parked_record() 
 }
 
 #[test]
-fn compaction_passes_more_parked_records_than_a_step_can_read() {
+fn compaction_passes_many_parked_records_in_many_subscriptions() {
     let mut world = World { unchecked: true, ..World::with_log(compacted()) };
     world.append(&vec![record("k", "v"); 256], None);
     for number in 1..=40 {
@@ -126,9 +127,9 @@ fn pending_copy_delays_only_the_rewrite_of_its_own_batch() {
     world.pass(LAG_MS);
     assert_eq!(large_records(&world), 2);
 
-    // The copy fits only once compaction has rewritten its batch.
+    // The copy needs more than its own batch frees.
     world.ok(Purge { name: "dead".into(), ..Purge::default() });
-    set_quota(&mut world, 2000);
+    set_quota(&mut world, 500);
     world.pass(TOMBSTONE_MS);
     assert_eq!(large_records(&world), 1);
 }
