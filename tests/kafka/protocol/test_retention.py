@@ -95,6 +95,17 @@ def test_gaps_do_not_become_records(tenant, version):
     assert got == expected
 
 
+@pytest.mark.full
+def test_the_oldest_format_passes_a_gap_that_takes_several_fetches(tenant):
+    tenant.http("PUT", "queues/t", {"retain": {"until_done": True, "latest_per_key": True}})
+    data = keyed([(b"busy", b"")] * 5000)
+    for _ in range(80):
+        tenant.write("t", data)
+    topics = [{"topic": "t", "partitions": [{"partition_max_bytes": 700}]}]
+    answers = [tenant.link.call("Fetch", 0, topics=topics).responses[0].partitions[0] for _ in range(2)]
+    assert [[it.offset for one in batches(answer) for it in one] for answer in answers] == [[], [399_999]]
+
+
 def test_an_expired_tombstone_stays_while_it_is_last(tenant):
     tenant.create("t", config=AT_ONCE | {"delete.retention.ms": 0})
     for pair in ((b"a", b"1"), (b"b", b"1"), (b"b", None)):

@@ -19,6 +19,7 @@ use crate::budget::Usage;
 use crate::fault::Fault;
 use crate::gateway::Shared;
 use crate::groups::matching::Matches;
+use crate::log::fetch::Gaps;
 use crate::share;
 use crate::transactions::stalls::Announcement;
 
@@ -39,6 +40,7 @@ pub(crate) struct Peer {
     pub(crate) host: String,
     pub(crate) share: share::Sessions,
     pub(crate) matches: Mutex<Matches>,
+    pub(crate) gaps: Mutex<Gaps>,
     /// The client has closed the connection while it was throttled.
     pub(crate) is_gone: AtomicBool,
 }

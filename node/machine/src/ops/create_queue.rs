@@ -3,15 +3,17 @@
 use super::create_sub::add_sub;
 use crate::command::{CreateQueue, Filter, QueueSettings, Settings};
 use crate::error::Done;
-use crate::limits::QUEUES_MAX;
+use crate::limits::{LOST_OFFSETS_MS, QUEUES_MAX};
 use crate::lookup;
 use crate::names::Name;
+use crate::read::loss_time_ms;
 use crate::reply::{Refusal, Reply};
 use crate::store::Store;
 use crate::subs::{filter, forward};
 use crate::tables::row::{self, Ids, Queue};
 use crate::tables::{QueueId, key};
 use crate::tx::Tx;
+use crate::versions::JOINS;
 use crate::{quotas, routes, settings, tombstone};
 
 pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) -> Done {
@@ -47,7 +49,11 @@ pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) 
     let created_at_ms = tx.now_ms;
     tx.rows.insert(&name_key, row::of_u64(id.queue))?;
     let (queue, next_position) = (queue_settings, former.next_position);
+    let is_recent = |time_ms: u64| created_at_ms < time_ms.saturating_add(LOST_OFFSETS_MS);
+    let may_replace_lost =
+        tx.version >= JOINS && loss_time_ms(next_position.max(ids.numbers_from)).is_some_and(is_recent);
     *tx.find_queue(id)? = Some(Queue {
+        may_replace_lost,
         created_at_ms,
         next_position,
         former_last: next_position - 1,

@@ -123,15 +123,16 @@ pub(super) fn adopt<S: Store>(
     }
     let (id, _) = lookup::whole_queue(&tx.rows, namespace, &name)?;
     set_partitions(tx, id, (namespace, &name), (wanted.partitions, wanted.origin))?;
+    let was_lost = found.is_none() && own < Some(wanted.used_partitions);
     if let Some(settings) = &wanted.log {
         super::log_queue::configure(tx, id, settings)?;
-        if found.is_none() && own < Some(wanted.used_partitions) {
-            // It was lost. Its offsets jump like its positions, because groups still have the old ones.
+        if was_lost {
             crate::log::state(tx, id)?.base = tx.queue(id)?.next_position;
-            super::log_queue::skip_lost_offsets(tx, id, u64::MAX)?;
-        } else if found.is_none() {
-            super::log_queue::skip_lost_offsets(tx, id, crate::limits::LOST_OFFSETS_MS)?;
         }
+    }
+    if was_lost && tx.version >= crate::versions::JOINS {
+        // Its offsets jump like its positions, because groups still have the old ones.
+        tx.queue(id)?.may_replace_lost = crate::read::loss_time_ms(tx.next_position(id)?).is_some();
     }
     let mut old = of(tx, id, &name)?.subs;
     let identity =

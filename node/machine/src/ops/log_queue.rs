@@ -4,16 +4,14 @@ use super::partition_queue::set_count;
 use super::{create_queue, delete_sub};
 use crate::command::{CreateLog, CreateQueue, LogSettings, PartitionQueue, TrimLog, UpdateLog};
 use crate::error::{Done, Stop};
-use crate::limits::LOST_OFFSETS_MS;
 use crate::log::{self, compact};
 use crate::lookup;
 use crate::names::Name;
-use crate::read::loss_time_ms;
 use crate::reply::{Refusal, Reply};
 use crate::store::{Read, Store, StoreError};
 use crate::subs::sweep;
 use crate::tables::key::LogRow;
-use crate::tables::row::{self, Log, Skipped};
+use crate::tables::row::{self, Log};
 use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 use crate::versions::JOINS;
@@ -31,7 +29,6 @@ pub(crate) fn create_log<S: Store>(tx: &mut Tx<'_, S>, command: &CreateLog) -> D
         let id = lookup::queue(&tx.rows, namespace, name)?;
         delete_sub::remove(tx, lookup::sub(&tx.rows, id, "")?, Name::DEFAULT)?;
         configure(tx, id, settings)?;
-        skip_lost_offsets(tx, id, LOST_OFFSETS_MS)?;
         if *partitions > 1 {
             let partitions = *partitions;
             set_count(tx, &PartitionQueue { create, partitions, ..PartitionQueue::default() }, (id, 0))?;
@@ -55,11 +52,13 @@ pub(crate) fn trim_log<S: Store>(tx: &mut Tx<'_, S>, command: &TrimLog) -> Done 
     if offset > bounds.end {
         return Err(Refusal::OutOfRange { position: offset, first: bounds.start, next: bounds.end }.into());
     }
-    if offset > bounds.start {
-        log::state(tx, id)?.start = bounds.base + offset;
-        sweep::changed(tx, id)?;
+    if offset <= bounds.start {
+        return Ok(Reply::Sought { position: bounds.start });
     }
-    Ok(Reply::Sought { position: offset.max(bounds.start) })
+    log::state(tx, id)?.start = bounds.base + offset;
+    let position = tx.queue(id)?.log_bounds(0).start;
+    sweep::changed(tx, id)?;
+    Ok(Reply::Sought { position })
 }
 
 /// A queue that has to be a log.
@@ -94,26 +93,4 @@ pub(super) fn configure<S: Store>(
         sweep::changed(tx, id)?;
     }
     compact::wake(tx, id, tx.now_ms)
-}
-
-/// For `for_ms` after a data loss, a new log may replace a lost one whose consumers are still running. It
-/// starts above their offsets, so that they do not skip its first records.
-pub(super) fn skip_lost_offsets<S: Store>(
-    tx: &mut Tx<'_, S>,
-    id: QueueId,
-    for_ms: u64,
-) -> Result<(), StoreError> {
-    if tx.version < JOINS {
-        return Ok(());
-    }
-    let start = tx.next_position(id)?;
-    if loss_time_ms(start).is_some_and(|time_ms| tx.now_ms < time_ms.saturating_add(for_ms)) {
-        log::state(tx, id)?.base = 1;
-        // The first append skips the rest.
-        let queue = tx.queue(id)?;
-        if queue.next_position > 1 {
-            queue.skipped.push(Skipped { from: 1, to: queue.next_position });
-        }
-    }
-    Ok(())
 }

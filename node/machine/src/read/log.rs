@@ -44,6 +44,8 @@ pub struct LogInfo {
     pub latest_ms: u64,
     /// The ranges of offsets that were left out after a loss of data.
     pub skipped: Vec<std::ops::Range<u64>>,
+    /// When it was created in this partition.
+    pub created_at_ms: u64,
 }
 
 /// What a reader of records wants.
@@ -124,17 +126,20 @@ fn info(store: &impl Read, id: QueueId, name: &str) -> Result<LogInfo, StoreErro
         bounds: bounds(store, id, &row)?,
         queue: id.queue,
         latest_ms: row.log.map_or(0, |log| log.latest_ms),
-        skipped: row.skipped.iter().map(|it| offset(it.from)..offset(it.to)).collect(),
+        skipped: row.gaps().map(|it| offset(it.start)..offset(it.end)).collect(),
+        created_at_ms: row.created_at_ms,
     })
 }
 
 fn bounds(store: &impl Read, id: QueueId, row: &Queue) -> Result<LogBounds, StoreError> {
-    let first = match row.log {
+    let mut first = match row.log {
         Some(_) => 0,
-        // As in a compacted topic, replacing a message does not put its offset out of range.
-        None if row.settings.retain.latest_per_key => row.passed_to,
         None => chunk::from(store, id, 0)?.map_or(row.next_position, |chunk| chunk.first),
     };
+    if row.settings.retain.latest_per_key {
+        // As in a compacted topic, replacing a message does not put its offset out of range.
+        first = first.min(row.passed_to);
+    }
     let bounds = row.log_bounds(first);
     Ok(if planted(Bug::FetchPastStable) { LogBounds { stable: bounds.end, ..bounds } } else { bounds })
 }

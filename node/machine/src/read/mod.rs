@@ -53,8 +53,7 @@ pub use log::{
 };
 pub use messages::{Page, Stored, messages};
 pub use namespaces::{NamespaceInfo, namespace, namespaces};
-pub(crate) use numbers::loss_time_ms;
-pub use numbers::{NUMBERS_PER_MS, numbers_after_loss, numbers_from};
+pub use numbers::{NUMBERS_PER_MS, loss_time_ms, numbers_after_loss, numbers_from};
 pub use onward::{Onward, avoided, onward, parcel_numbers};
 pub use peek::{Peeked, State, peek, peek_where};
 pub use producers::{ProducerInfo, producers, receipt};

@@ -32,7 +32,7 @@ pub fn numbers_after_loss(store: &impl Read, wall_ms: u64) -> Result<u64, StoreE
 }
 
 /// About when numbering resumed, if this number was issued after a data loss.
-pub(crate) fn loss_time_ms(number: u64) -> Option<u64> {
+pub fn loss_time_ms(number: u64) -> Option<u64> {
     (number >= LOST_MAX).then_some(number / NUMBERS_PER_MS)
 }
 

@@ -19,7 +19,13 @@ pub struct LogBounds {
 impl Queue {
     /// See [`LogBounds::base`].
     pub(crate) fn base(&self) -> u64 {
-        self.log.map_or(self.former_last + 1, |log| log.base)
+        if self.may_replace_lost { 1 } else { self.log.map_or(self.former_last + 1, |log| log.base) }
+    }
+
+    /// The positions whose offsets were left out after a data loss.
+    pub(crate) fn gaps(&self) -> impl DoubleEndedIterator<Item = std::ops::Range<u64>> {
+        let before_creation = self.may_replace_lost.then_some(1..self.former_last + 1);
+        before_creation.into_iter().chain(self.skipped.iter().map(|it| it.from..it.to))
     }
 
     /// Its offsets, if nothing below the position `first` can be read.
@@ -31,9 +37,9 @@ impl Queue {
         }
         let mut first = first.max(self.log.map_or(0, |log| log.start.max(self.passed_to)));
         // A consumer that waits before a gap has missed nothing, so its offset must stay in range.
-        for gap in self.skipped.iter().rev() {
-            if (gap.from..=gap.to).contains(&first) {
-                first = gap.from;
+        for gap in self.gaps().rev() {
+            if (gap.start..=gap.end).contains(&first) {
+                first = gap.start;
             }
         }
         let start = first.saturating_sub(base);

@@ -189,6 +189,10 @@ pub(crate) struct Queue {
     /// Counts every purge since version 7, for the waiters without a timer.
     #[prost(uint64, tag = "32")]
     pub waiter_purges: u64,
+    /// It may replace a lost queue whose consumers are still running. Its offsets count from position 1, so
+    /// they start above theirs.
+    #[prost(bool, tag = "33")]
+    pub may_replace_lost: bool,
 }
 
 /// Positions that were left out.

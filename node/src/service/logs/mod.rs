@@ -77,6 +77,14 @@ impl Service {
         self.look(context, |state| read::log(state, context.namespace(), queue))
     }
 
+    /// About when the context's shard last lost data, likewise.
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub fn loss_time_ms(&self, context: &Context) -> Result<Option<u64>, QueryError> {
+        self.look(context, |state| Ok(read::loss_time_ms(read::numbers_from(state)?)))
+    }
+
     /// All queues that the caller may see, likewise.
     ///
     /// # Errors

@@ -188,12 +188,14 @@ pub(crate) struct End {
     #[prost(uint32, tag = "2")]
     pub(super) partition: u32,
     #[prost(uint64, tag = "3")]
-    pub(super) start: u64,
+    pub(crate) start: u64,
     #[prost(uint64, tag = "4")]
     pub(crate) end: u64,
     /// The start and the end of each range of offsets that a restore has left out.
     #[prost(uint64, repeated, tag = "5")]
     pub(super) skipped: Vec<u64>,
+    #[prost(uint64, tag = "6")]
+    pub(crate) created_at_ms: u64,
 }
 
 impl End {

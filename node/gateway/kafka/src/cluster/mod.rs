@@ -25,8 +25,8 @@ use crate::gateway::Shared;
 use crate::limits::CALL_TIMEOUT;
 use crate::topics;
 use crate::transactions::{operator, orphans};
-pub(crate) use calls::Topic;
-use calls::{Answer, Call, End, Ends, Kind, Marks, Names, Topics, Widen};
+use calls::{Answer, Call, Ends, Kind, Marks, Names, Topics, Widen};
+pub(crate) use calls::{End, Topic};
 
 /// How long a call looks for a leader.
 const LEADER_WAIT: Duration = Duration::from_secs(1);
@@ -100,7 +100,13 @@ fn carry_out(gateway: Arc<Shared>, call: Call) -> BoxFuture<'static, Result<Byte
                     let log =
                         service.log(&service.in_partition(&context, one.partition)?, &one.topic).ok()?;
                     let skipped = log.skipped.iter().flat_map(|it| [it.start, it.end]).collect();
-                    Some(End { start: log.bounds.start, end: log.bounds.end, skipped, ..one })
+                    Some(End {
+                        start: log.bounds.start,
+                        end: log.bounds.end,
+                        skipped,
+                        created_at_ms: log.created_at_ms,
+                        ..one
+                    })
                 };
                 return Ok(Ends { all: all.into_iter().filter_map(find).collect() }.encode_to_vec().into());
             }

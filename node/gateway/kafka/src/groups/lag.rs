@@ -9,7 +9,7 @@ use quorate_node::service::logs::GroupOffset;
 use quorate_terms::names::KAFKA_OFFSET_PREFIX;
 
 use super::offsets::{Offset, committed};
-use super::{LOOK, permit};
+use super::{LOOK, permit, restored};
 use crate::cluster;
 use crate::gateway::Shared;
 
@@ -41,8 +41,11 @@ pub(crate) async fn offsets(
     }
     let partitions = BTreeSet::from_iter(all.iter().map(|it| (it.topic.clone(), it.partition as u32)));
     let ends = cluster::ends(&gateway, context.namespace(), partitions).await;
-    let compared = |Offset { group, topic, partition, offset, .. }| {
-        let bounds = ends.get(&(topic.clone(), partition as u32));
+    let lost_at_ms = service.loss_time_ms(&context)?.unwrap_or(0);
+    let compared = |commit: Offset| {
+        let bounds = ends.get(&(commit.topic.clone(), commit.partition as u32));
+        let offset = bounds.map_or(commit.offset, |end| restored::corrected(&commit, end, lost_at_ms));
+        let Offset { group, topic, partition, .. } = commit;
         let lag = bounds.map(|it| it.lag(offset.max(0).cast_unsigned()));
         GroupOffset { group, topic, partition: partition as u32, offset, end: bounds.map(|it| it.end), lag }
     };

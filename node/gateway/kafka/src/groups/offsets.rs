@@ -29,7 +29,7 @@ use quorate_terms::names::KAFKA_OFFSET_PREFIX;
 use tokio::task::coop::consume_budget;
 
 use super::state::{Kind, Live};
-use super::{Committer, Fence, LOOK, USE, admit, permit, with};
+use super::{Committer, Fence, LOOK, USE, admit, permit, restored, with};
 use crate::caller::{self, Caller};
 use crate::fault::{Fault, Told as _};
 use crate::ledger::{self, hashed};
@@ -295,9 +295,12 @@ async fn find(
         let offset = known
             .remove(&key)
             .filter(|_| code == 0)
-            .unwrap_or_else(|| Offset::new("", key.1, (-1, -1), None));
+            .unwrap_or_else(|| Offset::new(&key.0, key.1, (-1, -1), None));
         found.entry(key.0).or_default().push((offset, code));
     }
+    let answers = found.values_mut().flatten().filter(|(_, code)| *code == 0);
+    let answers = Vec::from_iter(answers.map(|(offset, _)| offset));
+    restored::correct_all(caller, &context, answers).await?;
     Ok(found)
 }
 

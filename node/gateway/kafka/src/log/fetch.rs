@@ -32,10 +32,15 @@ const REREAD_FACTOR: u32 = 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The reads of one fetch within the gaps of its partitions.
 const GAP_READS_MAX: usize = 32;
+/// The gaps in which a connection remembers its progress.
+const GAPS_MAX: usize = 64;
 /// The first version with topic ids.
 const BY_ID: i16 = 13;
 /// Clients that send an older version may take a commit marker for a record.
 const SKIPS_MARKERS: i16 = 11;
+
+/// By shard and queue: offsets that have no records. The oldest formats cannot tell a client to skip them.
+pub(crate) type Gaps = BTreeMap<(u32, u64), std::ops::Range<u64>>;
 
 type Source = Result<(Context, Option<Watch>), Fault>;
 
@@ -173,6 +178,12 @@ fn read(
     let offset = u64::try_from(asked.fetch_offset).map_err(|_| Code::OffsetOutOfRange)?;
     let skips_markers = wanted.is_committed || caller.version >= SKIPS_MARKERS;
     let mut records = service.records(context, topic, Wanted { offset, ..wanted })?;
+    let is_in_gap = |records: &Records| records.stretches.is_empty() && records.next > offset;
+    if caller.version < 4 && is_in_gap(&records) {
+        let queue = service.log(context, topic)?.queue;
+        let known = caller.peer.gaps.lock().remove(&(context.shard(), queue));
+        records.next = known.filter(|gap| gap.start == offset).map_or(records.next, |gap| gap.end);
+    }
     // Other clients pass a long gap only with the record after it.
     let mut from = offset;
     let may_skip = skips_markers || *gap_reads == 0;
@@ -187,6 +198,13 @@ fn read(
     // After the records, so that none of them is beyond these bounds.
     let log = service.log(context, topic)?;
     if caller.version < 4 {
+        if is_in_gap(&records) && records.next < log.bounds.end {
+            let mut gaps = caller.peer.gaps.lock();
+            if gaps.len() == GAPS_MAX {
+                gaps.pop_last();
+            }
+            gaps.insert((context.shard(), log.queue), offset..records.next);
+        }
         return Ok((log.bounds, message_set(&records, u8::from(caller.version >= 2), wanted.bytes_max)));
     }
     let bytes = records.stretches.iter().map(|it| it.messages.len() + 4 * it.lengths.len()).sum();

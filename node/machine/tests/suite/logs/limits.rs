@@ -288,3 +288,25 @@ fn compaction_frees_replaced_messages_that_have_ids_delays_and_expiries() {
     world.pass(6 * LAG_MS);
     assert_eq!(stat(&world).length, 0);
 }
+
+#[test]
+fn unprocessed_messages_beyond_a_count_limit_stay_in_range() {
+    let mut world = World::new();
+    let retain = Retain { latest_per_key: true, until_done: true, count: 1, ..Retain::default() };
+    let queue = QueueSettings { retain, ..QueueSettings::default() };
+    world.ok(CreateQueue { name: LOG.into(), queue, ..CreateQueue::default() });
+    for key in ["a", "b", "c"] {
+        world.append(&large(key), None);
+    }
+    assert_eq!(offsets(&world), [0, 1, 2]);
+}
+
+#[test]
+fn compaction_frees_a_large_record_among_small_ones() {
+    let mut world = World::with_log(compacted());
+    world.append(&[[record("a", "1")], large("big"), [record("b", "1")]].concat(), None);
+    world.append(&[record("big", "small now")], None);
+    world.pass(LAG_MS);
+    assert_eq!(offsets(&world), [0, 2, 3]);
+    assert!(read::namespace(&world.store, "default").expect("it exists").bytes < 1000);
+}

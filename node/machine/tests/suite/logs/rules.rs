@@ -1,11 +1,12 @@
 //! Examples of the rules for log queues.
 
 use quorate_machine::command::{
-    Append, BeginEpoch, DeleteQueue, LogSettings, Marker, QueueSettings, Sequence, Start, UpdateQueue,
+    Append, BeginEpoch, CreateQueue, DeleteQueue, LogSettings, Marker, QueueSettings, Sequence, Start,
+    UpdateQueue,
 };
 use quorate_machine::limits::{APPENDER_TTL_MS, LOST_OFFSETS_MS};
 use quorate_machine::read::{self, ReadError, Wanted};
-use quorate_machine::reply::{Appended, Refusal};
+use quorate_machine::reply::{Appended, Refusal, Reply};
 use quorate_machine::tables::Table;
 
 use super::{LAG_MS, LOG, PARTITION, append, compacted, create, mark, record, subscribe, trim};
@@ -58,12 +59,26 @@ fn log_created_soon_after_a_data_loss_does_not_reuse_offsets() {
 }
 
 #[test]
+fn ordinary_queue_that_is_created_again_after_a_data_loss_does_not_reuse_offsets() {
+    let mut world = World::new();
+    world.pass(1 << 40);
+    let numbers_from = read::numbers_after_loss(&world.store, world.clock_ms).expect("it is read");
+    world.ok(BeginEpoch { numbers_from });
+    for first in [numbers_from - 1, numbers_from] {
+        world.ok(CreateQueue { name: LOG.into(), ..CreateQueue::default() });
+        assert_eq!(offset(world.append(&[record("a", "1")], None)), first);
+        assert_eq!(world.bounds().start, 0);
+        world.ok(DeleteQueue { name: LOG.into(), ..DeleteQueue::default() });
+    }
+}
+
+#[test]
 fn offset_of_a_caught_up_consumer_stays_in_range_before_a_gap() {
     let mut world = World::with_log(LogSettings::default());
     world.append(&[record("a", "read")], None);
     world.ok(BeginEpoch { numbers_from: 5001 });
     world.append(&[record("a", "unread")], None);
-    world.ok(super::trim(5000));
+    assert_eq!(world.ok(trim(5000)), Reply::Sought { position: 1 });
     assert_eq!(world.bounds().start, 1);
     assert_eq!(world.records(true), [(5000, record("a", "unread"))]);
 }

@@ -1,0 +1,70 @@
+"""Where a group continues after a restore has taken its commits back in time."""
+
+import json
+import shutil
+
+from confluent_kafka import TopicPartition
+from confluent_kafka.admin import AdminClient
+from conformance.harness.common import until
+
+from harness.broker import output, quorate
+
+from .clients import consumer, create, numbers, result, settings, take, values, write
+
+
+def commit(cluster, *offsets):
+    with consumer(cluster.bootstrap, "g") as reader:
+        reader.commit(offsets=[TopicPartition(*it) for it in offsets], asynchronous=False)
+
+
+def committed(cluster, *partitions):
+    with consumer(cluster.bootstrap, "g") as reader:
+        return [it.offset for it in reader.committed([TopicPartition(*it) for it in partitions], 60)]
+
+
+def test_a_group_that_resets_to_the_end_skips_no_new_record(start, tmp_path):
+    cluster, backup = start(size=1), tmp_path / "backup"
+    [node] = cluster.nodes
+    for topic in ("kept", "emptied", "unread"):
+        write(cluster.bootstrap, create(cluster.bootstrap, name=topic), numbers(5))
+    commit(cluster, ("kept", 0, 4), ("emptied", 0, 4))
+    cluster.cli("cluster", "backup", backup)
+    node.kill()
+    shutil.rmtree(node.data)
+    output(quorate("cluster", "restore", backup, "--name", node.name, "--data-dir", node.data))
+    cluster.heal()
+    cluster.cli("queue", "purge", "emptied")
+    create(cluster.bootstrap, name="lost")
+    for topic in ("emptied", "lost"):
+        write(cluster.bootstrap, topic, [topic.encode()])
+
+    assert committed(cluster, ("kept", 0), ("unread", 0)) == [4, -1001]
+    more = {"auto.offset.reset": "latest", "enable.auto.commit": False}
+    with consumer(cluster.bootstrap, "g", more) as reader:
+        reader.subscribe(["emptied", "lost"])
+        assert sorted(values(take(reader, 2))) == [b"emptied", b"lost"]
+    # New commits are returned as they are.
+    commit(cluster, ("emptied", 0, 1))
+    assert committed(cluster, ("emptied", 0)) == [1]
+
+
+def test_a_restored_commit_does_not_apply_to_a_later_topic_of_the_same_name(start, tmp_path):
+    cluster, backup = start("--kafka-namespace", "apart", size=1), tmp_path / "backup"
+    [node] = cluster.nodes
+    cluster.cli("namespace", "create", "apart", "--partitions=2", "--timeout=60s")
+    write(cluster.bootstrap, create(cluster.bootstrap, 2, name="t"), numbers(5), partition=1)
+    commit(cluster, ("t", 1, 5))
+    cluster.cli("cluster", "backup", backup, "--timeout=60s")
+    admin = AdminClient(settings(cluster.bootstrap))
+    result(admin.delete_topics(["t"]))
+    write(cluster.bootstrap, create(cluster.bootstrap, 2, name="t"), numbers(8), partition=1)
+
+    node.kill()
+    shutil.rmtree(node.data / "shards/1")
+    output(quorate("cluster", "restore", backup, "--shard", "1", "--data-dir", node.data))
+    node.start([node])
+    until("the refound", lambda: cluster.run("shard", "refound", "1", "--on", node.name).returncode == 0)
+    cluster.heal()
+    cluster.cli("queue", "update", "t", "--partitions=2", "--namespace=apart", "--timeout=60s")
+    assert committed(cluster, ("t", 1)) == [0]
+    assert json.loads(cluster.cli("groups", "g", "--namespace=apart", "-o", "json"))["lag"] == 8
