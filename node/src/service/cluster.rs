@@ -12,6 +12,7 @@ use super::served::Served;
 use super::{Context, Service};
 use crate::cluster::RemoveError;
 use crate::cluster::directory::{hosts, peer_of};
+use crate::shards::proposal::first_version;
 use crate::shards::{FIRST, Shard, ShardId};
 
 /// A member that does not answer within this is listed as unreachable.
@@ -177,14 +178,13 @@ impl Service {
         self.shard(context).map_or_else(|_| self.0.directory.now_ms(), |shard| shard.time.likely_ms())
     }
 
-    /// The version that is active.
+    /// The version that is active, or that the first entry of a new cluster will activate.
     ///
     /// # Errors
     /// See [`Unavailable`].
     pub fn active_version(&self, context: &Context) -> Result<u32, Unavailable> {
-        Ok(self
-            .shard(context)
-            .map_or(self.0.directory.catalogue().layout.version, |it| it.replica.active_version()))
+        let Ok(shard) = self.shard(context) else { return Ok(self.0.directory.catalogue().layout.version) };
+        Ok(first_version(&shard.replica).unwrap_or_else(|| shard.replica.active_version()))
     }
 
     /// Raises the active version; to 0: the highest that all members read. Returns what is active now.

@@ -138,18 +138,18 @@ struct Packer {
     in_flight: Arc<Semaphore>,
 }
 
-impl Packer {
-    /// The version for a new cluster to begin with: the highest that all members support. `None` once a
-    /// command was applied; from then on, only an operator raises the version.
-    fn first_version(&self) -> Option<u32> {
-        read::now_ms(&self.replica.state().read()).ok().filter(|now_ms| *now_ms == 0)?;
-        if self.replica.me().shard != super::FIRST {
-            // The first version with data shards. The catalogue says how far to raise it.
-            return Some(OUTBOXES);
-        }
-        self.replica.membership().members.iter().map(|member| member.peer.versions.highest()).min()
+/// The version for a new cluster to begin with: the highest that all members support. `None` once a
+/// command was applied; from then on, only an operator raises the version.
+pub(crate) fn first_version(replica: &Replica) -> Option<u32> {
+    read::now_ms(&replica.state().read()).ok().filter(|now_ms| *now_ms == 0)?;
+    if replica.me().shard != super::FIRST {
+        // The first version with data shards. The catalogue says how far to raise it.
+        return Some(OUTBOXES);
     }
+    replica.membership().members.iter().map(|member| member.peer.versions.highest()).min()
+}
 
+impl Packer {
     /// Compresses the batches of an entry, whose limits were applied to its plain size of `bytes`.
     fn compress(&self, commands: &mut [Measured], bytes: usize) {
         // Tiny blocks make the entry grow.
@@ -175,7 +175,7 @@ impl Packer {
             if buggify("node/proposal/wait") {
                 tokio::time::sleep(WAIT).await;
             }
-            let first = if is_new { self.first_version() } else { None };
+            let first = if is_new { first_version(&self.replica) } else { None };
             is_new = first.is_some();
             // Last, since nobody waits for its reply. It fits in what an entry reserves for its head.
             commands.extend(first.and_then(|to| Measured::of(Op::RaiseVersion(RaiseVersion { to })).ok()));
