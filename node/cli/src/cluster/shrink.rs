@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_client::{Cluster, Layout, Reason};
+use quorate_client::{Cluster, Error, Layout, Reason};
 use serde_json::json;
 
 use crate::Failure;
@@ -18,7 +18,15 @@ pub(super) async fn remove(name: &str, cancel: bool, options: &Options) -> Resul
         ("kept", "stays in the cluster")
     } else {
         vacate(&cluster, &[name.to_owned()]).await?;
-        cluster.remove(name).await?;
+        let was_member = cluster.members().await?.members.iter().any(|member| member.name == name);
+        match cluster.remove(name).await {
+            // An attempt whose answer was lost has removed it.
+            Err(e)
+                if was_member
+                    && e.reason() == Some(&Reason::UnknownMember)
+                    && matches!(e, Error::Unknown { .. }) => {}
+            done => done?,
+        }
         ("removed", "was removed from the cluster")
     };
     match options.output {
