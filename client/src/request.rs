@@ -40,8 +40,8 @@ const RESENT_BYTES_MAX: usize = 1 << 20;
 
 impl<T, C: Codec<T>> Queue<T, C> {
     /// Publishes a request and waits up to `at_most`, with millisecond precision, for the reply. The consumer
-    /// replies with [`Transaction::reply`]. The request expires after that. The reply is a JSON value of at
-    /// most 64 KiB.
+    /// replies with [`Transaction::reply`]. The request's TTL is the time that is left when it is sent, and
+    /// publishing may take the client's timeout. The reply is a JSON value of at most 64 KiB.
     ///
     /// # Errors
     /// [`Error::OutOfTime`] if no reply arrives in time: the request may have been processed, or may still be
@@ -153,7 +153,8 @@ impl<T, C: Codec<T>> Queue<T, C> {
         let body = self.codec.encode(&value).map_err(Error::Encode)?;
         let core = Box::pin(self.send_request(body, meta, &key, end)).await?;
         let left = end.saturating_duration_since(Instant::now());
-        let answer = Kv::new(core.calls.clone()).wait(&key, 0, left).await?;
+        let kv = Kv::new(core.calls.clone());
+        let answer = timeout_at(end, kv.wait(&key, 0, left)).await.unwrap_or(Ok(None))?;
         answer.ok_or_else(|| Error::OutOfTime { waited: at_most, last: "no reply received".into() })
     }
 }
