@@ -151,7 +151,7 @@ pub const KV_RESERVE_KEYS: u64 = 16_384;
 pub const KV_RESERVE_BYTES: u64 = 4 << 20;
 /// Compaction spares a record no longer once its namespace has used half of its byte quota.
 pub const SPARED_NEAR_QUOTA_MS: u64 = 10_000;
-/// By how much the copies from compacted logs may exceed the byte quota, besides the size of their batch.
+/// By how much the copies from compacted logs may exceed the byte quota, besides the replaced records.
 pub const COPIES_RESERVE_BYTES: u64 = 1 << 20;
 /// For this long after a data loss, a new queue starts above all earlier offsets instead of at 0.
 pub const LOST_OFFSETS_MS: u64 = 24 * 3_600_000;

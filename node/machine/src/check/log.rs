@@ -24,12 +24,12 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Que
     let chunks = scan(store, &key::of_queue(Table::Chunk, id))?;
     let described = scan(store, &key::log_rows(id, LogRow::Chunk))?.len();
     ensure(described == chunks.len(), || format!("{id:?} describes {described} of {} blocks", chunks.len()))?;
-    let mut sums = [0; 2];
+    let mut sums = [0; 3];
     for (place, value) in chunks {
         let chunk = Chunk::decode(&place, value).map_err(failed)?;
         let info = log::info(store, id, &chunk).map_err(failed)?;
-        let [kept, dirty] = log::size::weights(queue, &chunk, &info);
-        sums = [sums[0] + kept, sums[1] + dirty];
+        let [kept, dirty, replaced] = log::size::weights(queue, &chunk, &info);
+        sums = [sums[0] + kept, sums[1] + dirty, sums[2] + replaced];
         *counted.entry(info.transaction).or_default() += 1;
         let indexed = chunk.first..chunk.end().min(state.indexed_to);
         for (position, hash, _) in compact::keys(store, id, &chunk, indexed).map_err(failed)? {
@@ -39,7 +39,9 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Que
         }
     }
     let size = state.size.unwrap_or_default();
-    ensure(sums == [size.kept, size.dirty], || format!("{id:?} weighs {sums:?}, not {size:?}"))?;
+    ensure(sums == [size.kept, size.dirty, size.replaced_bytes], || {
+        format!("{id:?} weighs {sums:?}, not {size:?}")
+    })?;
     let index = scan(store, &key::log_rows(id, LogRow::Latest))?;
     let is_indexed = index.iter().map(|(place, value)| (&place[..], row::to_u64(value).ok()));
     ensure(is_indexed.eq(latest.iter().map(|(place, position)| (&place[..], Some(*position)))), || {

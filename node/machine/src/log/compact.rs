@@ -173,9 +173,9 @@ pub(crate) fn after_unpin<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, first: u64)
     chunk::at(&tx.rows, id, first)?.map_or(Ok(()), |chunk| resume(tx, id, &chunk))
 }
 
-/// By how much a copy from this chunk may exceed the byte quota. It, and the copies behind it, keep
+/// By how much a copy from this queue may exceed the byte quota. It, and the copies behind it, keep
 /// compaction from freeing their chunks.
-pub(crate) fn copy_allowance<S: Store>(tx: &Tx<'_, S>, id: QueueId, first: u64) -> Result<u64, StoreError> {
+pub(crate) fn copy_allowance<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<u64, StoreError> {
     if tx.version < JOINS {
         return Ok(0);
     }
@@ -183,8 +183,8 @@ pub(crate) fn copy_allowance<S: Store>(tx: &Tx<'_, S>, id: QueueId, first: u64) 
     if log_settings(tx.rows.uncounted(), id)?.is_none_or(|log| log.compaction.is_none()) {
         return Ok(0);
     }
-    let chunk = chunk::at(&tx.rows, id, first)?;
-    Ok(COPIES_RESERVE_BYTES + chunk.map_or(0, |chunk| chunk.bytes(chunk.first, chunk.end())))
+    let size = tx.find_queue(id)?.as_ref().and_then(|queue| queue.log?.size);
+    Ok(COPIES_RESERVE_BYTES + size.map_or(0, |size| size.replaced_bytes))
 }
 
 fn is_sparse(chunk: &Chunk, info: &LogChunk, version: u32) -> bool {

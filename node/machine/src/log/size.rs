@@ -31,13 +31,15 @@ pub(crate) fn configure<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(),
     Ok(())
 }
 
-/// What a chunk adds to [`LogSize::kept`] and [`LogSize::dirty`].
-pub(crate) fn weights(queue: &Queue, chunk: &Chunk, info: &LogChunk) -> [u64; 2] {
-    if chunk.first < queue.passed_to {
-        return [0; 2];
+/// What a chunk adds to [`LogSize::kept`], [`LogSize::dirty`] and [`LogSize::replaced_bytes`].
+pub(crate) fn weights(queue: &Queue, chunk: &Chunk, info: &LogChunk) -> [u64; 3] {
+    if chunk.first < queue.passed_to || info.byte_weight == 0 {
+        return [0; 3];
     }
-    let weight = (chunk.bytes(chunk.first, chunk.end()) - removed_bytes(chunk, info)) * info.byte_weight;
-    [weight, if queue.log.is_some_and(|log| chunk.end() > log.indexed_to) { weight } else { 0 }]
+    let replaced = removed_bytes(chunk, info);
+    let weight = (chunk.bytes(chunk.first, chunk.end()) - replaced) * info.byte_weight;
+    let is_dirty = queue.log.is_some_and(|log| chunk.end() > log.indexed_to);
+    [weight, if is_dirty { weight } else { 0 }, replaced]
 }
 
 pub(super) fn removed_bytes(chunk: &Chunk, info: &LogChunk) -> u64 {
@@ -56,10 +58,11 @@ pub(crate) fn subtract(queue: &mut Queue, chunk: &Chunk, info: &LogChunk) {
 }
 
 fn update(queue: &mut Queue, chunk: &Chunk, info: &LogChunk, by: fn(u64, u64) -> u64) {
-    let [kept, dirty] = weights(queue, chunk, info);
+    let [kept, dirty, replaced] = weights(queue, chunk, info);
     if let Some(size) = queue.log.as_mut().and_then(|log| log.size.as_mut()) {
         size.kept = by(size.kept, kept);
         size.dirty = by(size.dirty, dirty);
+        size.replaced_bytes = by(size.replaced_bytes, replaced);
     }
 }
 
@@ -77,7 +80,7 @@ pub(crate) fn counted<S: Store>(
 pub(crate) fn retained_after(queue: &Queue, oldest: &Chunk, info: &LogChunk) -> u64 {
     let log = queue.log.unwrap_or_default();
     let size = log.size.unwrap_or_default();
-    let [kept, dirty] = weights(queue, oldest, info);
+    let [kept, dirty, _] = weights(queue, oldest, info);
     let bytes = size.kept.saturating_sub(kept) / BYTE;
     if log.compaction.is_some() {
         return bytes.saturating_sub(size.dirty.saturating_sub(dirty) / BYTE);
@@ -88,6 +91,6 @@ pub(crate) fn retained_after(queue: &Queue, oldest: &Chunk, info: &LogChunk) -> 
 /// The age up to which compaction spares the first chunk that it has not indexed.
 pub(crate) fn spared_for_ms(queue: &Queue, chunk: &Chunk, info: &LogChunk) -> u64 {
     let size = queue.log.and_then(|log| log.size).unwrap_or_default();
-    let [_, own] = weights(queue, chunk, info);
+    let [_, own, _] = weights(queue, chunk, info);
     if size.dirty.saturating_sub(own) / BYTE >= size.segment_bytes { 0 } else { size.segment_ms }
 }

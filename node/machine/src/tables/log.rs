@@ -109,6 +109,9 @@ pub(crate) struct LogSize {
     pub segment_ms: u64,
     #[prost(uint64, tag = "5")]
     pub segment_bytes: u64,
+    /// The bytes that compaction has marked in counted chunks, and will free when it rewrites them.
+    #[prost(uint64, tag = "6")]
+    pub replaced_bytes: u64,
 }
 
 /// What a log queue knows about a chunk.

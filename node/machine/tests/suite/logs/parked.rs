@@ -115,7 +115,7 @@ fn pending_copy_delays_only_the_rewrite_of_its_own_batch() {
     let settings = Settings { order: Order::None.into(), ..Settings::default() };
     world.ok(CreateSub { settings, forward, ..subscribe("default") });
     for key in ["a", "b", "c"] {
-        world.append(&[[record(key, "1")], large("busy")].concat(), None);
+        world.append(&[record(key, "1"), record("busy", &"x".repeat(2_000_000))], None);
     }
     world.ok(attach(LOG, 1, 1));
     for outcome in [Outcome::Park].into_iter().chain([Outcome::Ack; 5]) {
@@ -123,13 +123,13 @@ fn pending_copy_delays_only_the_rewrite_of_its_own_batch() {
     }
     world.ok(Unpark { queue: LOG.into(), action: Action::Discard.into(), ..Unpark::default() });
     let large_records =
-        |world: &World| read::namespace(&world.store, "default").expect("it exists").bytes / 1000;
+        |world: &World| read::namespace(&world.store, "default").expect("it exists").bytes / 2_000_000;
     world.pass(LAG_MS);
     assert_eq!(large_records(&world), 2);
 
-    // The copy needs more than its own batch frees.
+    // The copy needs both the reserve and what compaction will free.
     world.ok(Purge { name: "dead".into(), ..Purge::default() });
-    set_quota(&mut world, 500);
+    set_quota(&mut world, 1_500_000);
     world.pass(TOMBSTONE_MS);
     assert_eq!(large_records(&world), 1);
 }
