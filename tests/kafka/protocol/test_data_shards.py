@@ -10,7 +10,7 @@ from harness.broker import Broker, listens, output, quorate
 
 from .clients import create, numbers, read_all, values, write
 from .tenants import join_share
-from .wire import Code, Link, Transaction, batch, records, settled
+from .wire import BUSY, Code, Link, Transaction, batch, records, settled
 
 
 def test_a_topic_may_have_more_partitions_than_its_namespace(start):
@@ -114,8 +114,12 @@ def test_a_restored_shard_ends_only_its_own_transactions_and_reuses_no_offsets(s
     member.start([member])
     until("the refound", lambda: cluster.run("shard", "refound", "1", "--on", member.name).returncode == 0)
     cluster.heal()
-    for topic in ("t", later):
-        cluster.cli("queue", "update", topic, "--partitions=2", "--timeout=60s")
+    with Link(member.address) as link:
+        # A group waits for a lost partition, because it would otherwise start at its end.
+        until("the recorded loss", lambda: link.committed("g", later, partition=1)[0] in BUSY)
+        for topic in ("t", later):
+            cluster.cli("queue", "update", topic, "--partitions=2", "--timeout=60s")
+        assert link.committed("g", later, partition=1) == (Code.NONE, 0)
 
     with Link(member.address) as live.link:
         code, offset = live.link.produce(later, batch(b"new"), partition=1)

@@ -22,17 +22,21 @@ def committed(cluster, *partitions):
         return [it.offset for it in reader.committed([TopicPartition(*it) for it in partitions], 60)]
 
 
-def test_a_group_that_resets_to_the_end_skips_no_new_record(start, tmp_path):
-    cluster, backup = start(size=1), tmp_path / "backup"
+def restore(cluster, backup):
     [node] = cluster.nodes
-    for topic in ("kept", "emptied", "unread"):
-        write(cluster.bootstrap, create(cluster.bootstrap, name=topic), numbers(5))
-    commit(cluster, ("kept", 0, 4), ("emptied", 0, 4))
-    cluster.cli("cluster", "backup", backup)
     node.kill()
     shutil.rmtree(node.data)
     output(quorate("cluster", "restore", backup, "--name", node.name, "--data-dir", node.data))
     cluster.heal()
+
+
+def test_a_group_that_resets_to_the_end_skips_no_new_record(start, tmp_path):
+    cluster, backup = start(size=1), tmp_path / "backup"
+    for topic in ("kept", "emptied", "unread"):
+        write(cluster.bootstrap, create(cluster.bootstrap, name=topic), numbers(5))
+    commit(cluster, ("kept", 0, 4), ("emptied", 0, 4))
+    cluster.cli("cluster", "backup", backup)
+    restore(cluster, backup)
     cluster.cli("queue", "purge", "emptied")
     create(cluster.bootstrap, name="lost")
     for topic in ("emptied", "lost"):
@@ -58,6 +62,7 @@ def test_a_restored_commit_does_not_apply_to_a_later_topic_of_the_same_name(star
     admin = AdminClient(settings(cluster.bootstrap))
     result(admin.delete_topics(["t"]))
     write(cluster.bootstrap, create(cluster.bootstrap, 2, name="t"), numbers(8), partition=1)
+    write(cluster.bootstrap, create(cluster.bootstrap, 2, name="later"), numbers(1), partition=1)
 
     node.kill()
     shutil.rmtree(node.data / "shards/1")
@@ -66,5 +71,15 @@ def test_a_restored_commit_does_not_apply_to_a_later_topic_of_the_same_name(star
     until("the refound", lambda: cluster.run("shard", "refound", "1", "--on", node.name).returncode == 0)
     cluster.heal()
     cluster.cli("queue", "update", "t", "--partitions=2", "--namespace=apart", "--timeout=60s")
-    assert committed(cluster, ("t", 1)) == [0]
+    cluster.cli("queue", "create", "later", "--partitions=2", "--namespace=apart", "--timeout=60s")
+    assert committed(cluster, ("t", 1), ("later", 1)) == [0, 0]
     assert json.loads(cluster.cli("groups", "g", "--namespace=apart", "-o", "json"))["lag"] == 8
+
+
+def test_a_group_starts_at_the_first_record_of_a_namespace_that_is_created_again(start, tmp_path):
+    cluster, backup = start("--kafka-namespace", "apart", size=1), tmp_path / "backup"
+    cluster.cli("cluster", "backup", backup)
+    restore(cluster, backup)
+    cluster.cli("namespace", "create", "apart", "--partitions=1", "--timeout=60s")
+    write(cluster.bootstrap, create(cluster.bootstrap, name="t"), numbers(5))
+    assert committed(cluster, ("t", 0)) == [0]

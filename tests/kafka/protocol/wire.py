@@ -187,8 +187,8 @@ class Link:
         answer = self.call("OffsetCommit", 7, group_id=group, topics=[{"name": topic, "partitions": [one]}])
         return answer.topics[0].partitions[0].error_code
 
-    def committed(self, group, topic, stable=False):
-        topics = [{"name": topic, "partition_indexes": [0]}]
+    def committed(self, group, topic, stable=False, partition=0):
+        topics = [{"name": topic, "partition_indexes": [partition]}]
         answer = self.call("OffsetFetch", 7, group_id=group, topics=topics, require_stable=stable)
         if answer.error_code:
             return answer.error_code, -1

@@ -77,12 +77,16 @@ impl Service {
         self.look(context, |state| read::log(state, context.namespace(), queue))
     }
 
-    /// About when the context's shard last lost data, likewise.
+    /// About when data was last lost in shard 0, in the context's shard, or in that of a partition.
     ///
     /// # Errors
     /// See [`QueryError`].
-    pub fn loss_time_ms(&self, context: &Context) -> Result<Option<u64>, QueryError> {
-        self.look(context, |state| Ok(read::loss_time_ms(read::numbers_from(state)?)))
+    pub fn loss_time_ms(&self, context: &Context, partition: u32) -> Result<Option<u64>, QueryError> {
+        let directory = &self.0.directory;
+        let own = self.look(context, |state| Ok(read::numbers_from(state)?))?;
+        let target = Target::Namespace(bind(context.namespace(), partition));
+        let of_partition = directory.last_recovery(self.shard_for(&target));
+        Ok(read::loss_time_ms(own.max(of_partition).max(directory.catalogue().layout.numbers_from)))
     }
 
     /// All queues that the caller may see, likewise.

@@ -193,7 +193,7 @@ pub(crate) struct End {
     pub(crate) end: u64,
     /// The start and the end of each range of offsets that a restore has left out.
     #[prost(uint64, repeated, tag = "5")]
-    pub(super) skipped: Vec<u64>,
+    pub(crate) skipped: Vec<u64>,
     #[prost(uint64, tag = "6")]
     pub(crate) created_at_ms: u64,
 }

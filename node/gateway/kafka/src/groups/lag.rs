@@ -31,20 +31,17 @@ pub(crate) async fn offsets(
         let is_visible = |it: &Offset| {
             permit(&context, LOOK, &it.group).is_ok() && it.is_current(service, &context) == Ok(true)
         };
-        all.extend(
-            page.entries
-                .iter()
-                .filter_map(|entry| serde_json::from_slice(&entry.value).ok())
-                .filter(is_visible),
-        );
+        all.extend(page.entries.iter().filter_map(Offset::of).filter(is_visible));
         tokio::task::yield_now().await;
     }
     let partitions = BTreeSet::from_iter(all.iter().map(|it| (it.topic.clone(), it.partition as u32)));
     let ends = cluster::ends(&gateway, context.namespace(), partitions).await;
-    let lost_at_ms = service.loss_time_ms(&context)?.unwrap_or(0);
     let compared = |commit: Offset| {
         let bounds = ends.get(&(commit.topic.clone(), commit.partition as u32));
-        let offset = bounds.map_or(commit.offset, |end| restored::corrected(&commit, end, lost_at_ms));
+        let lost_at_ms = service.loss_time_ms(&context, commit.partition as u32).ok().flatten();
+        let offset = bounds
+            .zip(lost_at_ms)
+            .map_or(commit.offset, |(end, time_ms)| restored::corrected(&commit, end, time_ms));
         let Offset { group, topic, partition, .. } = commit;
         let lag = bounds.map(|it| it.lag(offset.max(0).cast_unsigned()));
         GroupOffset { group, topic, partition: partition as u32, offset, end: bounds.map(|it| it.end), lag }

@@ -56,7 +56,7 @@ pub(crate) struct Offset {
     origin: u64,
     pub(super) committed_at_ms: u64,
     /// The version of the key under which it was first written; 0: its present one.
-    version: u64,
+    pub(super) version: u64,
 }
 
 impl Offset {
@@ -70,7 +70,7 @@ impl Offset {
         Self { topic: topic.into(), partition, offset, leader_epoch, metadata, ..Self::default() }
     }
 
-    fn of(entry: &KvEntry) -> Option<Self> {
+    pub(super) fn of(entry: &KvEntry) -> Option<Self> {
         let own: Self = serde_json::from_slice(&entry.value).ok()?;
         Some(Self { version: if own.version == 0 { entry.version } else { own.version }, ..own })
     }

@@ -1,7 +1,11 @@
 //! Corrects the committed offsets that a restore or recovery has taken back in time. A client would
 //! otherwise reset to the end, or apply an earlier topic's offset, and skip records that it has not read.
 
+use std::collections::BTreeMap;
+
+use kafka_protocol::ResponseError as Code;
 use quorate_machine::limits::LOST_OFFSETS_MS;
+use quorate_machine::read::NUMBERS_PER_MS;
 use quorate_node::service::Context;
 
 use super::offsets::Offset;
@@ -9,31 +13,43 @@ use crate::caller::Caller;
 use crate::cluster::{self, End};
 use crate::fault::Fault;
 
-/// Corrects the answers to an `OffsetFetch`. Those for a shard that is down stay as they are, because an
-/// error would also keep the client from its other partitions.
+/// How far the clock of the machine that ran a restore may differ from the cluster's.
+const SKEW_MS: u64 = 3_600_000;
+
+/// Corrects the answers to an `OffsetFetch`.
 pub(super) async fn correct_all(
     caller: &Caller,
     context: &Context,
-    mut offsets: Vec<&mut Offset>,
+    offsets: Vec<&mut Offset>,
 ) -> Result<(), Fault> {
     let service = caller.service();
-    let Some(lost_at_ms) = service.loss_time_ms(context)? else { return Ok(()) };
-    let is_recent = service.time_ms(context) < lost_at_ms.saturating_add(LOST_OFFSETS_MS);
-    offsets.retain(|it| it.committed_at_ms < lost_at_ms && (it.offset >= 0 || is_recent));
-
-    let place = |it: &Offset| (it.topic.clone(), it.partition.cast_unsigned());
-    let mut wanted = std::collections::BTreeSet::new();
-    for offset in &offsets {
+    let is_recent = |lost_at_ms: u64| service.time_ms(context) < lost_at_ms.saturating_add(LOST_OFFSETS_MS);
+    let mut suspects = BTreeMap::new();
+    for commit in offsets {
         tokio::task::coop::consume_budget().await;
-        let log = service.log(context, &offset.topic);
-        if log.is_ok_and(|log| offset.partition.cast_unsigned() < log.partitions) {
-            wanted.insert(place(offset));
+        let partition = commit.partition.cast_unsigned();
+        if let Some(lost_at_ms) = service.loss_time_ms(context, partition)?
+            && may_precede(commit, lost_at_ms)
+            && (commit.offset >= 0 || is_recent(lost_at_ms))
+            && let Ok(first) = service.log(context, &commit.topic)
+            && partition < first.partitions
+        {
+            let first_gap = first.skipped.first().map(|gap| gap.start);
+            // A partition can survive the loss of its topic's definition and commits.
+            if commit.offset < 0 && is_new(first.created_at_ms, first_gap, lost_at_ms) {
+                commit.offset = 0;
+            }
+            suspects.insert((commit.topic.clone(), partition), (commit, lost_at_ms));
         }
     }
+    let wanted = suspects.keys().cloned().collect();
     let ends = cluster::ends(&caller.gateway, context.namespace(), wanted).await;
-    for offset in offsets {
-        if let Some(end) = ends.get(&place(offset)) {
-            offset.offset = corrected(offset, end, lost_at_ms);
+    for (place, (commit, lost_at_ms)) in suspects {
+        match ends.get(&place) {
+            Some(end) => commit.offset = corrected(commit, end, lost_at_ms),
+            None if is_recent(lost_at_ms) => return Err(Code::CoordinatorLoadInProgress.into()),
+            // An idle partition keeps its old commit, which must not hold up the others in every outage.
+            None => {}
         }
     }
     Ok(())
@@ -43,10 +59,20 @@ pub(super) async fn correct_all(
 pub(super) fn corrected(commit: &Offset, partition: &End, lost_at_ms: u64) -> i64 {
     let start = partition.start.cast_signed();
     let is_outdated = match commit.offset {
-        _ if commit.committed_at_ms >= lost_at_ms => false,
+        _ if !may_precede(commit, lost_at_ms) => false,
         // The commit may have been lost together with the partition.
-        ..0 => partition.created_at_ms >= lost_at_ms,
+        ..0 => is_new(partition.created_at_ms, partition.skipped.first().copied(), lost_at_ms),
         offset => offset < start || commit.committed_at_ms < partition.created_at_ms,
     };
     if is_outdated { start } else { commit.offset }
+}
+
+/// Key versions jump at a loss, but only in the shard that had it.
+fn may_precede(commit: &Offset, lost_at_ms: u64) -> bool {
+    commit.version / NUMBERS_PER_MS < lost_at_ms && commit.committed_at_ms < lost_at_ms + SKEW_MS
+}
+
+/// Whether all records of a partition are from after the loss. A gap at offset 0 may be from an earlier one.
+fn is_new(created_at_ms: u64, first_gap: Option<u64>, lost_at_ms: u64) -> bool {
+    created_at_ms >= lost_at_ms || first_gap == Some(0) && created_at_ms + SKEW_MS >= lost_at_ms
 }
