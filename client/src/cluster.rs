@@ -310,6 +310,6 @@ impl Cluster {
     /// unreachable; [`Error::NoLeader`]; [`Error::Unknown`], which is safe to retry.
     pub async fn raise_version(&self, to: Option<u32>) -> Result<u32, Error> {
         let request = v1::RaiseVersionRequest { to: to.unwrap_or(0) };
-        Ok(self.calls.at_shard(0).change(request).await?.active)
+        Ok(self.calls.at_shard(0).change_slowly(request).await?.active)
     }
 }

@@ -200,6 +200,9 @@ impl Service {
             let subject = done.as_ref().map_or(to, |active| *active).to_string();
             self.note(context, Act::RaiseVersion, subject, done.is_ok()).await;
         }
+        if done.is_ok() && self.has_data_shards() {
+            self.0.directory.spread_version(shard).await;
+        }
         done
     }
 

@@ -14,6 +14,7 @@ use crate::shards::{Shard, ShardId};
 const SPREAD_TIMEOUT: Duration = Duration::from_millis(700);
 /// For all shards. It counts from the first revocation that waited, so a repeated call gets its answer.
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(5);
+const VERSION_TIMEOUT: Duration = Duration::from_millis(1500);
 
 impl Directory {
     /// Returns when the nodes that are up have what `first` has applied, or after a short time.
@@ -23,6 +24,16 @@ impl Directory {
             all.values().all(|one| one.report.revision >= revision || !one.is_up())
         };
         drop(timeout(SPREAD_TIMEOUT, heard.wait_for(has_spread)).await);
+    }
+
+    /// Records the active version in the layout, and waits a while for the data shards, which raise theirs as
+    /// soon as they have it. One that is down follows later.
+    pub async fn spread_version(&self, first: &Shard) {
+        let mut heard = self.heard();
+        if self.edit(|_| Ok(())).await.is_ok() {
+            let catalogue = self.catalogue_with(first);
+            drop(timeout(VERSION_TIMEOUT, heard.wait_for(|all| lagging(&catalogue, all).is_empty())).await);
+        }
     }
 
     /// Returns when every data shard has committed what `first` has applied.
