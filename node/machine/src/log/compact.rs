@@ -175,7 +175,11 @@ pub(crate) fn after_unpin<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, first: u64)
 
 /// By how much a copy from this queue may exceed the byte quota. It, and the copies behind it, keep
 /// compaction from freeing their chunks.
-pub(crate) fn copy_allowance<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<u64, StoreError> {
+pub(crate) fn copy_allowance<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    first: u64,
+) -> Result<u64, StoreError> {
     if tx.version < JOINS {
         return Ok(0);
     }
@@ -184,7 +188,12 @@ pub(crate) fn copy_allowance<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Resul
         return Ok(0);
     }
     let size = tx.find_queue(id)?.as_ref().and_then(|queue| queue.log?.size);
-    Ok(COPIES_RESERVE_BYTES + size.map_or(0, |size| size.replaced_bytes))
+    // The count leaves out chunks from before version 7.
+    let own = match chunk::at(&tx.rows, id, first)? {
+        Some(chunk) => size::removed_bytes(&chunk, &info(&tx.rows, id, &chunk)?),
+        None => 0,
+    };
+    Ok(COPIES_RESERVE_BYTES + size.map_or(0, |size| size.replaced_bytes).max(own))
 }
 
 fn is_sparse(chunk: &Chunk, info: &LogChunk, version: u32) -> bool {

@@ -5,9 +5,9 @@
 use super::{info, state};
 use crate::ops::log_settings;
 use crate::store::{Store, StoreError};
-use crate::tables::QueueId;
 use crate::tables::chunk::Chunk;
 use crate::tables::row::{LogChunk, LogSize, Queue};
+use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
@@ -25,6 +25,11 @@ pub(crate) fn configure<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(),
         return Ok(());
     }
     let settings = log_settings(&tx.rows, id)?.unwrap_or_default();
+    let log = state(tx, id)?;
+    if log.size.is_none() && log.indexed_to > 0 {
+        // Version 6 rewrote a chunk only by its number of replaced messages.
+        tx.rows.put(&key::garbage_chunks(id), bytes::Bytes::new())?;
+    }
     let uncounted_to = tx.queue(id)?.bytes_published;
     let size = state(tx, id)?.size.get_or_insert_with(|| LogSize { uncounted_to, ..LogSize::default() });
     (size.segment_ms, size.segment_bytes) = settings.segment();

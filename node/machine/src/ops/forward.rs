@@ -215,7 +215,7 @@ impl Copier {
         }
         let message = self.read(tx, of, number)?;
         // Otherwise the copy would wait for compaction, which waits for the copy.
-        tx.copy_allowance = crate::log::compact::copy_allowance(tx, of.source())?;
+        tx.copy_allowance = crate::log::compact::copy_allowance(tx, of.source(), of.chunk)?;
         let sent = match &of.dead_letter {
             Some(to) => dead_letter::publish(tx, (of, number), to, &message, has_waited, permits)?,
             None => forward_rule::publish(tx, of, of.first_position + number as u64, message)?,

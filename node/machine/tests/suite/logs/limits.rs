@@ -310,3 +310,22 @@ fn compaction_frees_a_large_record_among_small_ones() {
     assert_eq!(offsets(&world), [0, 2, 3]);
     assert!(read::namespace(&world.store, "default").expect("it exists").bytes < 1000);
 }
+
+#[test]
+fn large_record_that_version_6_has_only_marked_is_freed_after_the_next_append() {
+    let mut world = World::new();
+    let mixed = [[record("a", "1")], large("big"), [record("b", "1")]].concat();
+    let appends = [append(&mixed, None), append(&[record("big", "small now")], None)].map(Op::from);
+    let tick = Op::Tick(quorate_machine::command::Tick {});
+    for op in [create(compacted()).into()].into_iter().chain(appends).chain([tick]) {
+        world.clock_ms += LAG_MS;
+        let entry = Batch { format_version: OUTBOXES, ..Batch::new(world.clock_ms, vec![op.into()]) };
+        quorate_machine::apply(&mut world.store, &entry.encode_to_vec().into()).expect("it is valid");
+    }
+    let bytes = |world: &World| read::namespace(&world.store, "default").expect("it exists").bytes;
+    assert_eq!(offsets(&world), [0, 2, 3]);
+    assert!(bytes(&world) > 1000);
+    world.append(&[record("c", "1")], None);
+    world.pass(0);
+    assert!(bytes(&world) < 1000);
+}
