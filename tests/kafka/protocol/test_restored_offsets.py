@@ -10,6 +10,8 @@ from conformance.harness.common import until
 from harness.broker import output, quorate
 
 from .clients import consumer, create, numbers, result, settings, take, values, write
+from .tenants import join_share
+from .wire import Code, Link, settled
 
 
 def commit(cluster, *offsets):
@@ -83,3 +85,7 @@ def test_a_group_starts_at_the_first_record_of_a_namespace_that_is_created_again
     cluster.cli("namespace", "create", "apart", "--partitions=1", "--timeout=60s")
     write(cluster.bootstrap, create(cluster.bootstrap, name="t"), numbers(5))
     assert committed(cluster, ("t", 0)) == [0]
+    with Link(cluster.bootstrap) as link:
+        assert settled(lambda: join_share(link, "workers", "t")) == Code.NONE
+    stat = cluster.cli("stat", "t", "--sub=workers", "--namespace=apart", "-o", "json")
+    assert json.loads(stat)["length"] == 5

@@ -43,7 +43,9 @@ async fn expire_all(gateway: &Arc<Shared>, namespace: String) -> Result<(), Faul
 /// Loading a group also starts the sessions of members that an earlier leader had.
 async fn expire(gateway: &Arc<Shared>, context: &Context, name: &str) -> Result<(), Fault> {
     let (service, prefix) = (&gateway.service, offsets::committed(name));
-    let is_old = |at_ms: u64| at_ms + RETENTION_MS <= service.time_ms(context);
+    // A group may have been active in the history that was lost.
+    let lost_at_ms = service.loss_time_ms(context, 0)?.unwrap_or(0);
+    let is_old = |at_ms: u64| at_ms.max(lost_at_ms) + RETENTION_MS <= service.time_ms(context);
     // A share group's progress is in its subscriptions, which only its deletion removes.
     let is_idle = |live: &Live| {
         live.state_name() == "Empty" && live.group.kind() != Kind::Share && is_old(live.group.changed_at_ms)

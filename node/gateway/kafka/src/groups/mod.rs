@@ -12,7 +12,7 @@ pub(crate) mod lag;
 pub(crate) mod matching;
 pub(crate) mod offsets;
 pub(crate) mod requests;
-mod restored;
+pub(crate) mod restored;
 mod state;
 
 use std::collections::BTreeMap;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use kafka_protocol::ResponseError as Code;
 use quorate_machine::limits::LOST_OFFSETS_MS;
 use quorate_machine::read::NUMBERS_PER_MS;
-use quorate_node::service::Context;
+use quorate_node::service::{Context, Service};
 
 use super::offsets::Offset;
 use crate::caller::Caller;
@@ -23,20 +23,18 @@ pub(super) async fn correct_all(
     offsets: Vec<&mut Offset>,
 ) -> Result<(), Fault> {
     let service = caller.service();
-    let is_recent = |lost_at_ms: u64| service.time_ms(context) < lost_at_ms.saturating_add(LOST_OFFSETS_MS);
     let mut suspects = BTreeMap::new();
     for commit in offsets {
         tokio::task::coop::consume_budget().await;
         let partition = commit.partition.cast_unsigned();
         if let Some(lost_at_ms) = service.loss_time_ms(context, partition)?
             && may_precede(commit, lost_at_ms)
-            && (commit.offset >= 0 || is_recent(lost_at_ms))
+            && (commit.offset >= 0 || is_recent(service, context, lost_at_ms))
             && let Ok(first) = service.log(context, &commit.topic)
             && partition < first.partitions
         {
-            let first_gap = first.skipped.first().map(|gap| gap.start);
             // A partition can survive the loss of its topic's definition and commits.
-            if commit.offset < 0 && is_new(first.created_at_ms, first_gap, lost_at_ms) {
+            if commit.offset < 0 && may_replace_lost_topic(service, context, &commit.topic)? {
                 commit.offset = 0;
             }
             suspects.insert((commit.topic.clone(), partition), (commit, lost_at_ms));
@@ -47,7 +45,9 @@ pub(super) async fn correct_all(
     for (place, (commit, lost_at_ms)) in suspects {
         match ends.get(&place) {
             Some(end) => commit.offset = corrected(commit, end, lost_at_ms),
-            None if is_recent(lost_at_ms) => return Err(Code::CoordinatorLoadInProgress.into()),
+            None if is_recent(service, context, lost_at_ms) => {
+                return Err(Code::CoordinatorLoadInProgress.into());
+            }
             // An idle partition keeps its old commit, which must not hold up the others in every outage.
             None => {}
         }
@@ -67,12 +67,28 @@ pub(super) fn corrected(commit: &Offset, partition: &End, lost_at_ms: u64) -> i6
     if is_outdated { start } else { commit.offset }
 }
 
+/// Whether a topic is newer than a recent loss. A group that seems new to it may have been reading it.
+pub(crate) fn may_replace_lost_topic(
+    service: &Service,
+    context: &Context,
+    topic: &str,
+) -> Result<bool, Fault> {
+    let Some(lost_at_ms) = service.loss_time_ms(context, 0)? else { return Ok(false) };
+    let Ok(log) = service.log(context, topic) else { return Ok(false) };
+    let first_gap = log.skipped.first().map(|gap| gap.start);
+    Ok(is_recent(service, context, lost_at_ms) && is_new(log.created_at_ms, first_gap, lost_at_ms))
+}
+
+fn is_recent(service: &Service, context: &Context, lost_at_ms: u64) -> bool {
+    service.time_ms(context) < lost_at_ms + LOST_OFFSETS_MS
+}
+
 /// Key versions jump at a loss, but only in the shard that had it.
 fn may_precede(commit: &Offset, lost_at_ms: u64) -> bool {
     commit.version / NUMBERS_PER_MS < lost_at_ms && commit.committed_at_ms < lost_at_ms + SKEW_MS
 }
 
-/// Whether all records of a partition are from after the loss. A gap at offset 0 may be from an earlier one.
+/// Whether all records of a partition are from after this loss, or after one shortly before it.
 fn is_new(created_at_ms: u64, first_gap: Option<u64>, lost_at_ms: u64) -> bool {
-    created_at_ms >= lost_at_ms || first_gap == Some(0) && created_at_ms + SKEW_MS >= lost_at_ms
+    created_at_ms >= lost_at_ms || first_gap == Some(0) && created_at_ms + LOST_OFFSETS_MS >= lost_at_ms
 }

@@ -82,7 +82,9 @@ pub(crate) async fn subscribe(
         on_exhausted: OnExhausted::Park.into(),
         ..Settings::default()
     };
-    let kind = if configs.text("share.auto.offset.reset") == "earliest" {
+    let kind = if configs.text("share.auto.offset.reset") == "earliest"
+        || groups::restored::may_replace_lost_topic(service, context, topic)?
+    {
         StartKind::Earliest
     } else {
         StartKind::Latest
