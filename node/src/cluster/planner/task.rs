@@ -115,9 +115,8 @@ impl Planner {
         let revision = layout.revision;
         for entry in &mut layout.shards {
             if entry.cluster_id.is_empty() || planted(Bug::ShardFoundedTwice) {
-                let founder = entry.nodes.first().and_then(|name| heard.get(name)).filter(|one| one.is_up());
                 let founded =
-                    founder.and_then(|one| one.report.replicas.iter().find(|it| it.shard == entry.id));
+                    founded_replica(entry, &heard, self.directory.catalogue_with(&self.first).revision);
                 founded.inspect(|replica| entry.cluster_id.clone_from(&replica.cluster_id));
             }
             let Some((_, report)) = leader_of(entry, &heard) else { continue };
@@ -194,4 +193,35 @@ fn leader_of<'a>(
     leading
         .filter(|(_, it)| it.numbers_from >= entry.numbers_from)
         .max_by_key(|(_, it)| (it.numbers_from == entry.numbers_from, it.numbers_from, it.leads_in))
+}
+
+/// The replica that a shard's founder reports. `revision` is the catalogue's.
+fn founded_replica<'a>(
+    entry: &ShardEntry,
+    heard: &'a BTreeMap<String, Heard>,
+    revision: u64,
+) -> Option<&'a ReplicaReport> {
+    let report = &heard.get(entry.nodes.first()?).filter(|one| one.is_up())?.report;
+    // An older report may be from before the node's restart, and name the group that was lost.
+    if entry.was_lost && report.revision < revision {
+        return None;
+    }
+    report.replicas.iter().find(|it| it.shard == entry.id)
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_raft::directory::NodeReport;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn report_from_before_a_refound_does_not_name_the_new_group() {
+        let entry = ShardEntry { id: 1, nodes: vec!["n1".into()], was_lost: true, ..ShardEntry::default() };
+        let replicas = vec![ReplicaReport { shard: 1, ..ReplicaReport::default() }];
+        let report = NodeReport { revision: 7, replicas, ..NodeReport::default() };
+        let heard = BTreeMap::from([("n1".to_owned(), Heard { report, at: Instant::now() })]);
+        assert!(founded_replica(&entry, &heard, 8).is_none());
+        assert!(founded_replica(&entry, &heard, 7).is_some());
+    }
 }
