@@ -9,7 +9,7 @@ from conformance.harness.common import until
 from harness.broker import Broker, listens, output, quorate
 
 from .clients import create, numbers, read_all, values, write
-from .tenants import join_share
+from .tenants import join_classic, join_share
 from .wire import BUSY, Code, Link, Transaction, batch, records, settled
 
 
@@ -30,6 +30,15 @@ def test_a_data_shard_that_is_created_again_gives_out_other_producer_ids(start):
             return link.producer()[0]
 
     assert first_id() != first_id()
+
+
+def test_a_group_that_was_tried_before_its_namespace_existed_can_join(start):
+    cluster = start("--kafka-namespace", "apart", size=1)
+    with Link(cluster.bootstrap) as link:
+        assert link.call("Heartbeat", 1, group_id="g", member_id="m").error_code != Code.NONE
+        cluster.cli("namespace", "create", "apart", "--partitions", "1", "--timeout", "60s")
+        create(cluster.bootstrap)
+        assert join_classic(link, "g").generation_id == 1
 
 
 def data_shard(cluster):
@@ -115,6 +124,7 @@ def test_a_restored_shard_ends_only_its_own_transactions_and_reuses_no_offsets(s
     until("the refound", lambda: cluster.run("shard", "refound", "1", "--on", member.name).returncode == 0)
     cluster.heal()
     with Link(member.address) as link:
+        assert settled(lambda: link.commit("g", later, 0)) == Code.NONE
         # A group waits for a lost partition, because it would otherwise start at its end.
         until("the recorded loss", lambda: link.committed("g", later, partition=1)[0] in BUSY)
         for topic in ("t", later):

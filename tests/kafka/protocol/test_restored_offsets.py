@@ -34,17 +34,18 @@ def restore(cluster, backup):
 
 def test_a_group_that_resets_to_the_end_skips_no_new_record(start, tmp_path):
     cluster, backup = start(size=1), tmp_path / "backup"
-    for topic in ("kept", "emptied", "unread"):
+    for topic in ("kept", "emptied"):
         write(cluster.bootstrap, create(cluster.bootstrap, name=topic), numbers(5))
+    write(cluster.bootstrap, create(cluster.bootstrap, 2, name="unread"), numbers(5), partition=1)
     commit(cluster, ("kept", 0, 4), ("emptied", 0, 4))
     cluster.cli("cluster", "backup", backup)
     restore(cluster, backup)
     cluster.cli("queue", "purge", "emptied")
     create(cluster.bootstrap, name="lost")
-    for topic in ("emptied", "lost"):
-        write(cluster.bootstrap, topic, [topic.encode()])
+    for topic in ("emptied", "lost", "unread"):
+        write(cluster.bootstrap, topic, [topic.encode()], partition=0)
 
-    assert committed(cluster, ("kept", 0), ("unread", 0)) == [4, -1001]
+    assert committed(cluster, ("kept", 0), ("unread", 1)) == [4, -1001]
     more = {"auto.offset.reset": "latest", "enable.auto.commit": False}
     with consumer(cluster.bootstrap, "g", more) as reader:
         reader.subscribe(["emptied", "lost"])
@@ -59,9 +60,13 @@ def test_a_restored_commit_does_not_apply_to_a_later_topic_of_the_same_name(star
     [node] = cluster.nodes
     cluster.cli("namespace", "create", "apart", "--partitions=2", "--timeout=60s")
     write(cluster.bootstrap, create(cluster.bootstrap, 2, name="t"), numbers(5), partition=1)
-    commit(cluster, ("t", 1, 5))
+    commit(cluster, ("t", 1, 5), (create(cluster.bootstrap, name="wider"), 0, 1))
+    write(cluster.bootstrap, "wider", numbers(1))
     cluster.cli("cluster", "backup", backup, "--timeout=60s")
     admin = AdminClient(settings(cluster.bootstrap))
+    widen = ("queue", "update", "wider", "--partitions=2", "--remap-keys", "--namespace=apart")
+    cluster.cli(*widen)
+    write(cluster.bootstrap, "wider", numbers(1), partition=1)
     result(admin.delete_topics(["t"]))
     write(cluster.bootstrap, create(cluster.bootstrap, 2, name="t"), numbers(8), partition=1)
     write(cluster.bootstrap, create(cluster.bootstrap, 2, name="later"), numbers(1), partition=1)
@@ -74,8 +79,9 @@ def test_a_restored_commit_does_not_apply_to_a_later_topic_of_the_same_name(star
     cluster.heal()
     cluster.cli("queue", "update", "t", "--partitions=2", "--namespace=apart", "--timeout=60s")
     cluster.cli("queue", "create", "later", "--partitions=2", "--namespace=apart", "--timeout=60s")
-    assert committed(cluster, ("t", 1), ("later", 1)) == [0, 0]
-    assert json.loads(cluster.cli("groups", "g", "--namespace=apart", "-o", "json"))["lag"] == 8
+    cluster.cli(*widen)
+    assert committed(cluster, ("t", 1), ("later", 1), ("wider", 1)) == [0, 0, 0]
+    assert json.loads(cluster.cli("groups", "g", "--namespace=apart", "-o", "json").splitlines()[0])["lag"] == 8
 
 
 def test_a_group_starts_at_the_first_record_of_a_namespace_that_is_created_again(start, tmp_path):

@@ -123,16 +123,11 @@ pub(super) fn adopt<S: Store>(
     }
     let (id, _) = lookup::whole_queue(&tx.rows, namespace, &name)?;
     set_partitions(tx, id, (namespace, &name), (wanted.partitions, wanted.origin))?;
-    let was_lost = found.is_none() && own < Some(wanted.used_partitions);
     if let Some(settings) = &wanted.log {
         super::log_queue::configure(tx, id, settings)?;
-        if was_lost {
-            crate::log::state(tx, id)?.base = tx.queue(id)?.next_position;
+        if found.is_none() && own < Some(wanted.used_partitions) {
+            super::log_queue::replace_lost(tx, id)?;
         }
-    }
-    if was_lost && tx.version >= crate::versions::JOINS {
-        // Its offsets jump like its positions, because groups still have the old ones.
-        tx.queue(id)?.may_replace_lost = crate::read::loss_time_ms(tx.next_position(id)?).is_some();
     }
     let mut old = of(tx, id, &name)?.subs;
     let identity =

@@ -94,3 +94,12 @@ pub(super) fn configure<S: Store>(
     }
     compact::wake(tx, id, tx.now_ms)
 }
+
+/// Makes the offsets of a repaired partition jump like its positions, because groups still have the old ones.
+pub(super) fn replace_lost<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(), StoreError> {
+    log::state(tx, id)?.base = tx.queue(id)?.next_position;
+    if tx.version >= JOINS {
+        tx.queue(id)?.may_replace_lost = crate::read::loss_time_ms(tx.next_position(id)?).is_some();
+    }
+    Ok(())
+}

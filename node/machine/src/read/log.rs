@@ -46,6 +46,8 @@ pub struct LogInfo {
     pub skipped: Vec<std::ops::Range<u64>>,
     /// When it was created in this partition.
     pub created_at_ms: u64,
+    /// It was created soon after a loss of data.
+    pub may_replace_lost: bool,
 }
 
 /// What a reader of records wants.
@@ -128,6 +130,7 @@ fn info(store: &impl Read, id: QueueId, name: &str) -> Result<LogInfo, StoreErro
         latest_ms: row.log.map_or(0, |log| log.latest_ms),
         skipped: row.gaps().map(|it| offset(it.start)..offset(it.end)).collect(),
         created_at_ms: row.created_at_ms,
+        may_replace_lost: row.may_replace_lost,
     })
 }
 

@@ -88,8 +88,13 @@ pub(crate) async fn list(caller: &Caller, request: ListGroupsRequest) -> ListGro
 /// A group and the name of its state, without loading it.
 async fn look(caller: &Caller, context: &Context, name: &str) -> Result<(Group, &'static str), Fault> {
     tokio::task::yield_now().await;
-    let slot =
-        caller.gateway.groups.slots.lock().get(&(context.namespace().to_owned(), name.to_owned())).cloned();
+    let slot = caller
+        .gateway
+        .groups
+        .slots
+        .lock()
+        .get(&(context.namespace().to_owned(), name.to_owned(), context.shard()))
+        .cloned();
     let of = |live: &Live| (live.group.clone(), live.state_name());
     if let Some(found) = slot.and_then(|slot| slot.held.try_lock().ok()?.as_ref().map(|held| of(&held.live)))
     {
@@ -106,7 +111,7 @@ async fn look(caller: &Caller, context: &Context, name: &str) -> Result<(Group, 
 
 /// Loading a group takes memory and a task, which a missing one is not worth.
 async fn is_missing(caller: &Caller, context: &Context, name: &str) -> Result<bool, Fault> {
-    let key = (context.namespace().to_owned(), name.to_owned());
+    let key = (context.namespace().to_owned(), name.to_owned(), context.shard());
     if caller.gateway.groups.slots.lock().contains_key(&key) {
         return Ok(false);
     }

@@ -49,9 +49,12 @@ const OVERHEAD_BYTES: usize = 4096;
 pub(crate) const USE: &[Permission] = &[Permission::Consume];
 const LOOK: &[Permission] = &[Permission::Consume, Permission::Peek, Permission::Manage];
 
-/// The groups in memory, by namespace and name.
+/// Namespace, name and shard. A namespace that is created again may be in another shard.
+type SlotKey = (String, String, u32);
+
+/// The groups in memory.
 pub(crate) struct Loaded {
-    slots: parking_lot::Mutex<BTreeMap<(String, String), Arc<Slot>>>,
+    slots: parking_lot::Mutex<BTreeMap<SlotKey, Arc<Slot>>>,
     budget: Budget,
 }
 
@@ -112,7 +115,8 @@ async fn with<T>(
 }
 
 fn slot(gateway: &Arc<Shared>, context: &Context, name: &str) -> Result<Arc<Slot>, Fault> {
-    let (key, mut slots) = ((context.namespace().to_owned(), name.to_owned()), gateway.groups.slots.lock());
+    let key = (context.namespace().to_owned(), name.to_owned(), context.shard());
+    let mut slots = gateway.groups.slots.lock();
     if let Some(slot) = slots.get(&key) {
         return Ok(Arc::clone(slot));
     }
@@ -161,7 +165,7 @@ async fn save(gateway: &Shared, context: &Context, held: &mut Held) -> Result<()
 }
 
 /// Ends sessions and rebalances on time, and frees a group that is idle.
-async fn keep_time(gateway: Arc<Shared>, context: Context, key: (String, String), slot: Arc<Slot>) {
+async fn keep_time(gateway: Arc<Shared>, context: Context, key: SlotKey, slot: Arc<Slot>) {
     loop {
         let deadline = {
             let mut guard = slot.held.lock().await;

@@ -276,10 +276,13 @@ async fn find(
         if needs_stable { read(service, &context, &pending(group, None)).await? } else { Vec::new() };
     let unstable = BTreeSet::from_iter(unstable.into_iter().map(|it| (it.topic, it.partition)));
     let mut known = BTreeMap::new();
+    let mut oldest = BTreeMap::new();
     for offset in read(service, &context, &committed(group)).await? {
         consume_budget().await;
         caller.reserve(2 * (ITEM_BYTES + offset.topic.len() + offset.metadata.len()))?;
         if offset.is_current(service, &context)? {
+            let time_ms = oldest.entry(offset.topic.clone()).or_insert(u64::MAX);
+            *time_ms = offset.committed_at_ms.min(*time_ms);
             known.insert((offset.topic.clone(), offset.partition), offset);
         }
     }
@@ -300,7 +303,7 @@ async fn find(
     }
     let answers = found.values_mut().flatten().filter(|(_, code)| *code == 0);
     let answers = Vec::from_iter(answers.map(|(offset, _)| offset));
-    restored::correct_all(caller, &context, answers).await?;
+    restored::correct_all(caller, &context, answers, &oldest).await?;
     Ok(found)
 }
 

@@ -16,11 +16,12 @@ use crate::fault::Fault;
 /// How far the clock of the machine that ran a restore may differ from the cluster's.
 const SKEW_MS: u64 = 3_600_000;
 
-/// Corrects the answers to an `OffsetFetch`.
+/// Corrects the answers to an `OffsetFetch`. `oldest` has the time of the group's oldest commit by topic.
 pub(super) async fn correct_all(
     caller: &Caller,
     context: &Context,
     offsets: Vec<&mut Offset>,
+    oldest: &BTreeMap<String, u64>,
 ) -> Result<(), Fault> {
     let service = caller.service();
     let mut suspects = BTreeMap::new();
@@ -43,8 +44,13 @@ pub(super) async fn correct_all(
     let wanted = suspects.keys().cloned().collect();
     let ends = cluster::ends(&caller.gateway, context.namespace(), wanted).await;
     for (place, (commit, lost_at_ms)) in suspects {
+        let is_added = |end: &End| oldest.get(&place.0).is_some_and(|time_ms| *time_ms < end.created_at_ms);
         match ends.get(&place) {
+            // The group was reading the topic when it gained this partition.
+            Some(end) if commit.offset < 0 && is_added(end) => commit.offset = end.start.cast_signed(),
             Some(end) => commit.offset = corrected(commit, end, lost_at_ms),
+            // A late start would make a group that is new to the topic skip records of healthy partitions.
+            None if commit.offset < 0 && !oldest.contains_key(&place.0) => {}
             None if is_recent(service, context, lost_at_ms) => {
                 return Err(Code::CoordinatorLoadInProgress.into());
             }
@@ -61,7 +67,7 @@ pub(super) fn corrected(commit: &Offset, partition: &End, lost_at_ms: u64) -> i6
     let is_outdated = match commit.offset {
         _ if !may_precede(commit, lost_at_ms) => false,
         // The commit may have been lost together with the partition.
-        ..0 => is_new(partition.created_at_ms, partition.skipped.first().copied(), lost_at_ms),
+        ..0 => is_new(partition.created_at_ms, partition.skipped.first() == Some(&0), lost_at_ms),
         offset => offset < start || commit.committed_at_ms < partition.created_at_ms,
     };
     if is_outdated { start } else { commit.offset }
@@ -75,8 +81,7 @@ pub(crate) fn may_replace_lost_topic(
 ) -> Result<bool, Fault> {
     let Some(lost_at_ms) = service.loss_time_ms(context, 0)? else { return Ok(false) };
     let Ok(log) = service.log(context, topic) else { return Ok(false) };
-    let first_gap = log.skipped.first().map(|gap| gap.start);
-    Ok(is_recent(service, context, lost_at_ms) && is_new(log.created_at_ms, first_gap, lost_at_ms))
+    Ok(is_recent(service, context, lost_at_ms) && is_new(log.created_at_ms, log.may_replace_lost, lost_at_ms))
 }
 
 fn is_recent(service: &Service, context: &Context, lost_at_ms: u64) -> bool {
@@ -89,6 +94,6 @@ fn may_precede(commit: &Offset, lost_at_ms: u64) -> bool {
 }
 
 /// Whether all records of a partition are from after this loss, or after one shortly before it.
-fn is_new(created_at_ms: u64, first_gap: Option<u64>, lost_at_ms: u64) -> bool {
-    created_at_ms >= lost_at_ms || first_gap == Some(0) && created_at_ms + LOST_OFFSETS_MS >= lost_at_ms
+fn is_new(created_at_ms: u64, has_jumped: bool, lost_at_ms: u64) -> bool {
+    created_at_ms >= lost_at_ms || has_jumped && created_at_ms + LOST_OFFSETS_MS >= lost_at_ms
 }
