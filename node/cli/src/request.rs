@@ -47,6 +47,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
                  {0} --reply` sends replies",
                 crate::terminal::quoted(&args.queue)
             ),
+            // Looking for an outage would go beyond the deadline.
+            has_waited: false,
             ..error.into()
         },
         false => error.into(),
