@@ -56,11 +56,16 @@ type SlotKey = (String, String, u32);
 pub(crate) struct Loaded {
     slots: parking_lot::Mutex<BTreeMap<SlotKey, Arc<Slot>>>,
     budget: Budget,
+    known_ends: parking_lot::Mutex<restored::KnownEnds>,
 }
 
 impl Default for Loaded {
     fn default() -> Self {
-        Self { slots: Default::default(), budget: Budget::new(GROUP_BUDGET_BYTES) }
+        Self {
+            slots: Default::default(),
+            budget: Budget::new(GROUP_BUDGET_BYTES),
+            known_ends: Default::default(),
+        }
     }
 }
 

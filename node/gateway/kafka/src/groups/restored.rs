@@ -15,6 +15,32 @@ use crate::fault::Fault;
 
 /// How far the clock of the machine that ran a restore may differ from the cluster's.
 const SKEW_MS: u64 = 3_600_000;
+const KNOWN_ENDS_MAX: usize = 4096;
+
+/// The last answer about each partition, by time of loss, namespace, topic and number. With it, a shard that
+/// goes down later does not stop a running group at its next rebalance.
+#[derive(Default)]
+pub(super) struct KnownEnds(BTreeMap<(u64, String, (String, u32)), End>);
+
+impl KnownEnds {
+    /// Remembers an answer, or without one returns the last.
+    fn update(
+        &mut self,
+        lost_at_ms: u64,
+        namespace: &str,
+        place: &(String, u32),
+        answer: Option<End>,
+    ) -> Option<&End> {
+        let key = (lost_at_ms, namespace.to_owned(), place.clone());
+        if let Some(end) = answer {
+            if self.0.len() == KNOWN_ENDS_MAX && !self.0.contains_key(&key) {
+                self.0.pop_first();
+            }
+            self.0.insert(key.clone(), end);
+        }
+        self.0.get(&key)
+    }
+}
 
 /// Corrects the answers to an `OffsetFetch`. `oldest` has the time of the group's oldest commit by topic.
 pub(super) async fn correct_all(
@@ -42,10 +68,11 @@ pub(super) async fn correct_all(
         }
     }
     let wanted = suspects.keys().cloned().collect();
-    let ends = cluster::ends(&caller.gateway, context.namespace(), wanted).await;
+    let mut ends = cluster::ends(&caller.gateway, context.namespace(), wanted).await;
+    let mut known = caller.gateway.groups.known_ends.lock();
     for (place, (commit, lost_at_ms)) in suspects {
         let is_added = |end: &End| oldest.get(&place.0).is_some_and(|time_ms| *time_ms < end.created_at_ms);
-        match ends.get(&place) {
+        match known.update(lost_at_ms, context.namespace(), &place, ends.remove(&place)) {
             // The group was reading the topic when it gained this partition.
             Some(end) if commit.offset < 0 && is_added(end) => commit.offset = end.start.cast_signed(),
             Some(end) => commit.offset = corrected(commit, end, lost_at_ms),
