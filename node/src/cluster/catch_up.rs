@@ -18,15 +18,18 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Returns when this replica votes and has applied what was committed when it began to look, or leads. Before
 /// it has its vote, the place that it takes is still that of a lost member.
 pub async fn caught_up(me: &Me, replica: &Replica, transport: &Arc<dyn Transport>) {
-    let Some(committed) = committed(me, replica, transport).await else { return };
-    let is_behind = || replica.state().read().applied().last.is_none_or(|last| last.index < committed);
+    let Some((term, committed)) = committed(me, replica, transport).await else { return };
+    // A new leader does not know all that was committed before it, but its first entry follows that.
+    let is_behind = || {
+        replica.state().read().applied().last.is_none_or(|last| last.index < committed || last.term < term)
+    };
     while is_behind() || !replica.membership().is_voter(me.node_id) {
         tokio::time::sleep(LOOK_INTERVAL).await;
     }
 }
 
-/// Up to where the leader has committed; `None` if it is this node.
-async fn committed(me: &Me, replica: &Replica, transport: &Arc<dyn Transport>) -> Option<u64> {
+/// The leader's term and commit index; `None` if it is this node.
+async fn committed(me: &Me, replica: &Replica, transport: &Arc<dyn Transport>) -> Option<(u64, u64)> {
     let mut leadership = replica.leadership();
     loop {
         let led = leadership.wait_for(|now| now.leader.is_some()).await.ok()?.clone();
@@ -40,7 +43,7 @@ async fn committed(me: &Me, replica: &Replica, transport: &Arc<dyn Transport>) -
             // Whoever leads no more does not know how far the others are.
             if let Some(replica) = account.into_iter().find(|it| it.shard == me.shard && it.role == "leader")
             {
-                return Some(replica.committed);
+                return Some((replica.term, replica.committed));
             }
         }
         let _ = tokio::time::timeout(ASK_INTERVAL, leadership.changed()).await;
