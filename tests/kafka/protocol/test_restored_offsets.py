@@ -81,7 +81,8 @@ def test_a_restored_commit_does_not_apply_to_a_later_topic_of_the_same_name(star
     cluster.cli("queue", "create", "later", "--partitions=2", "--namespace=apart", "--timeout=60s")
     cluster.cli(*widen)
     assert committed(cluster, ("t", 1), ("later", 1), ("wider", 1)) == [0, 0, 0]
-    assert json.loads(cluster.cli("groups", "g", "--namespace=apart", "-o", "json").splitlines()[0])["lag"] == 8
+    lines = cluster.cli("groups", "g", "--namespace=apart", "-o", "json").splitlines()
+    assert json.loads(lines[0])["lag"] == 8
 
 
 def test_a_group_starts_at_the_first_record_of_a_namespace_that_is_created_again(start, tmp_path):
