@@ -37,7 +37,8 @@ def test_a_group_that_resets_to_the_end_skips_no_new_record(start, tmp_path):
     for topic in ("kept", "emptied"):
         write(cluster.bootstrap, create(cluster.bootstrap, name=topic), numbers(5))
     write(cluster.bootstrap, create(cluster.bootstrap, 2, name="unread"), numbers(5), partition=1)
-    commit(cluster, ("kept", 0, 4), ("emptied", 0, 4))
+    write(cluster.bootstrap, create(cluster.bootstrap, 2, name="partly"), numbers(5), partition=1)
+    commit(cluster, ("kept", 0, 4), ("emptied", 0, 4), ("partly", 0, 0))
     cluster.cli("cluster", "backup", backup)
     restore(cluster, backup)
     cluster.cli("queue", "purge", "emptied")
@@ -45,7 +46,7 @@ def test_a_group_that_resets_to_the_end_skips_no_new_record(start, tmp_path):
     for topic in ("emptied", "lost", "unread"):
         write(cluster.bootstrap, topic, [topic.encode()], partition=0)
 
-    assert committed(cluster, ("kept", 0), ("unread", 1)) == [4, -1001]
+    assert committed(cluster, ("kept", 0), ("unread", 1), ("partly", 1)) == [4, -1001, 0]
     more = {"auto.offset.reset": "latest", "enable.auto.commit": False}
     with consumer(cluster.bootstrap, "g", more) as reader:
         reader.subscribe(["emptied", "lost"])

@@ -71,10 +71,12 @@ pub(super) async fn correct_all(
     let mut ends = cluster::ends(&caller.gateway, context.namespace(), wanted).await;
     let mut known = caller.gateway.groups.known_ends.lock();
     for (place, (commit, lost_at_ms)) in suspects {
-        let is_added = |end: &End| oldest.get(&place.0).is_some_and(|time_ms| *time_ms < end.created_at_ms);
+        let was_reading = |end: &End| {
+            oldest.get(&place.0).is_some_and(|time_ms| *time_ms < end.created_at_ms.max(lost_at_ms))
+        };
         match known.update(lost_at_ms, context.namespace(), &place, ends.remove(&place)) {
-            // The group was reading the topic when it gained this partition.
-            Some(end) if commit.offset < 0 && is_added(end) => commit.offset = end.start.cast_signed(),
+            // It read the topic before the loss, or before this partition existed.
+            Some(end) if commit.offset < 0 && was_reading(end) => commit.offset = end.start.cast_signed(),
             Some(end) => commit.offset = corrected(commit, end, lost_at_ms),
             // A late start would make a group that is new to the topic skip records of healthy partitions.
             None if commit.offset < 0 && !oldest.contains_key(&place.0) => {}
