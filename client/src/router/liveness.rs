@@ -4,11 +4,13 @@ use std::future::pending;
 use std::pin::Pin;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt as _, Shared};
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use quorate_proto::v1::MembersResponse;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::members::{ASK, leader_of, members, members_within};
+use super::members::{leader_of, members, members_within};
+use super::sources::Source;
 use super::{HEDGE, Leader, Link, ShardRouter};
 use crate::connect::Address;
 use crate::silence::{ASK_DURING_ELECTION, SILENCE};
@@ -17,12 +19,15 @@ use crate::silence::{ASK_DURING_ELECTION, SILENCE};
 const ASK_CONGESTED: Duration = Duration::from_secs(2);
 /// How often the other nodes are asked while a call is slow.
 const ASK_DURING_CALL: Duration = Duration::from_millis(100);
+/// How often a node that forwards an idle stream is asked for the leader. It answers even if that is frozen.
+const ASK_FORWARDER: Duration = Duration::from_millis(300);
 
-/// Whether a leader answered on a channel, and when it was asked.
+/// A request for the members, shared by the streams of a channel.
+#[derive(Clone)]
 pub(super) struct Check {
     link: Link,
     at: Instant,
-    has_answered: bool,
+    answer: Shared<BoxFuture<'static, Option<MembersResponse>>>,
 }
 
 /// What the other nodes say of a leader that has gone silent.
@@ -49,12 +54,17 @@ impl ShardRouter {
     /// Asks the other nodes whether one of them leads in place of `current`, which has gone silent.
     pub(crate) async fn moved_from(&self, current: &Leader) -> bool {
         // The other nodes may be unreachable too, so a forwarding node is asked first.
-        if let Some(behind) = &current.behind
+        if current.behind.is_some()
             && let Ok((channel, made)) = self.channel(&current.address)
             && let Some(answer) = members(channel).await
         {
-            return made != current.channel_made
-                || leader_of(&answer).is_some_and(|leader| leader != *behind);
+            let has_moved = current.forwards_to_another(&answer);
+            if let Some(leader) = leader_of(&answer).filter(|_| has_moved)
+                && !self.can_reach(&leader).await
+            {
+                self.have_forwarded(&leader);
+            }
+            return has_moved || made != current.channel_made;
         }
         let suspect = Suspect { address: &current.address, advertised: current.advertised.as_ref() };
         let reconnected = async {
@@ -116,11 +126,10 @@ impl ShardRouter {
     /// Returns when a node names another leader. Each is polled by itself, since a second address of the
     /// silent node must not delay the rest.
     async fn await_successor(&self, suspect: Suspect<'_>, interval: Duration) -> Address {
-        let poll = |other: Address| async move {
+        let poll = |other: Source| async move {
             loop {
-                let leader = self.members_at(&other).await.as_ref().and_then(leader_of);
-                if let Some(leader) = leader.filter(|leader| !suspect.is(leader)) {
-                    return leader;
+                if let Some(leader) = self.leader_by(&other).await.filter(|leader| !suspect.is(leader)) {
+                    return (other, leader);
                 }
                 sleep(interval).await;
             }
@@ -129,29 +138,41 @@ impl ShardRouter {
         for other in self.others(suspect) {
             polls.push(poll(other));
         }
-        let Some(leader) = polls.next().await else { return pending().await };
-        self.moved(suspect, leader.clone());
+        let Some((source, leader)) = polls.next().await else { return pending().await };
+        self.moved(suspect, &source, leader.clone()).await;
         leader
     }
 
-    fn others(&self, suspect: Suspect<'_>) -> Vec<Address> {
-        self.known.lock().addresses.iter().filter(|other| !suspect.is(other)).cloned().collect()
+    fn others(&self, suspect: Suspect<'_>) -> Vec<Source> {
+        let known = self.known.lock();
+        let nodes = known.addresses.iter().filter(|other| !suspect.is(other));
+        let mut sources = Vec::from_iter(nodes.cloned().map(Source::Node));
+        let may_be_balancer = suspect.advertised != Some(suspect.address)
+            && known.addresses[..known.given].contains(suspect.address);
+        if may_be_balancer && !sources.is_empty() {
+            sources.extend(Source::spares(suspect.address));
+        }
+        sources
     }
 
-    fn moved(&self, suspect: Suspect<'_>, leader: Address) {
-        self.left(suspect.address, Some(leader), "stopped responding".into());
+    async fn moved(&self, suspect: Suspect<'_>, source: &Source, leader: Address) {
+        let next = self.route_to(leader, source).await;
+        self.left(suspect.address, Some(next), "stopped responding".into());
     }
 
     async fn ask_others(&self, suspect: Suspect<'_>) -> Heard {
         let others = self.others(suspect);
-        let mut asking: FuturesUnordered<_> = others.iter().map(|other| self.members_at(other)).collect();
-        // Who has no others has to find out itself.
+        // Without other nodes, only a new connection can tell.
         let mut leads_on = others.is_empty();
-        while let Some(answer) = asking.next().await {
-            match answer.as_ref().and_then(leader_of) {
+        let mut asking = FuturesUnordered::new();
+        for other in others {
+            asking.push(async move { (self.leader_by(&other).await, other) });
+        }
+        while let Some((leader, source)) = asking.next().await {
+            match leader {
                 Some(leader) if suspect.is(&leader) => leads_on = true,
                 Some(leader) => {
-                    self.moved(suspect, leader);
+                    self.moved(suspect, &source, leader).await;
                     return Heard::Moved;
                 }
                 None => {}
@@ -167,14 +188,7 @@ impl ShardRouter {
         {
             return made != current.channel_made;
         }
-        self.connect_anew(&current.address) && self.answers(current).await.is_some()
-    }
-
-    /// Whether a leader answers on the channel where it did before: somebody else may have made a new one
-    /// since. `None` if it does not answer.
-    async fn answers(&self, current: &Leader) -> Option<bool> {
-        let (channel, made) = self.channel(&current.address).ok()?;
-        members(channel).await.map(|_| made == current.channel_made)
+        self.connect_anew(&current.address) && self.members_at(&current.address).await.is_some()
     }
 
     /// Watches the leader of a stream on which nothing is due, and returns when it has been replaced. One
@@ -182,32 +196,35 @@ impl ShardRouter {
     pub(crate) async fn await_gone(&self, current: &Leader) {
         loop {
             match self.check(current).await {
-                Some(asked_at) => sleep_until(asked_at + SILENCE).await,
+                Some(next_at) => sleep_until(next_at).await,
                 None if self.moved_from(current).await => return,
                 None => sleep(ASK_DURING_ELECTION).await,
             }
         }
     }
 
-    /// When the leader was last asked, if it answered. One check stands for all streams on a channel.
+    /// Returns the time of the next check, or `None` if the stream is in doubt.
     async fn check(&self, current: &Leader) -> Option<Instant> {
-        let link = (current.lane.0, current.address.clone(), current.channel_made);
-        let recent = || {
-            let known = self.known.lock();
-            let check =
-                known.checked.as_ref().filter(|check| check.link == link && check.at.elapsed() < SILENCE)?;
-            Some((check.at, check.has_answered))
-        };
-        if let Some((at, has_answered)) = recent() {
-            if !has_answered {
-                sleep_until(at + ASK).await;
-            }
-            return recent().and_then(|(at, has_answered)| has_answered.then_some(at));
+        let (channel, made) = self.channel(&current.address).ok()?;
+        if made != current.channel_made {
+            return None;
         }
-        let at = Instant::now();
-        self.known.lock().checked = Some(Check { link: link.clone(), at, has_answered: false });
-        let has_answered = self.answers(current).await == Some(true);
-        self.known.lock().checked = Some(Check { link, at, has_answered });
-        has_answered.then_some(at)
+        let link = (current.lane.0, current.address.clone(), made);
+        let interval = if current.behind.is_some() { ASK_FORWARDER } else { SILENCE };
+        let check = {
+            let last = &mut self.known.lock().checked;
+            last.take_if(|last| last.link != link || last.at.elapsed() >= interval);
+            let ask = || Check { link, at: Instant::now(), answer: members(channel).boxed().shared() };
+            last.get_or_insert_with(ask).clone()
+        };
+        let answer = check.answer.await?;
+        (!current.forwards_to_another(&answer)).then_some(check.at + interval)
+    }
+}
+
+impl Leader {
+    /// Whether this node forwards calls, and its answer names a new leader.
+    fn forwards_to_another(&self, answer: &MembersResponse) -> bool {
+        self.behind.as_ref().zip(leader_of(answer)).is_some_and(|(behind, leader)| *behind != leader)
     }
 }

@@ -12,7 +12,7 @@ use super::ShardRouter;
 use crate::connect::{Address, Channel};
 
 /// How long a node may take to say who the members are.
-pub(super) const ASK: Duration = Duration::from_millis(500);
+const ASK: Duration = Duration::from_millis(500);
 /// How often the members are read again. Open streams would never show a change.
 const REFRESH: Duration = Duration::from_secs(5);
 
@@ -23,6 +23,7 @@ impl ShardRouter {
     }
 
     async fn refresh(&self) {
+        self.known.lock().spares.retain(|_, (_, made)| made.elapsed() < REFRESH);
         let leader = self.known.lock().leader.clone();
         if let Some(leader) = leader
             && let Some(answer) = self.members_at(&leader).await

@@ -2,6 +2,7 @@
 
 mod liveness;
 mod members;
+mod sources;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
@@ -53,6 +54,7 @@ struct Known {
     /// How many of them the user gave.
     given: usize,
     channels: BTreeMap<Address, Made>,
+    spares: BTreeMap<sources::Spare, Made>,
     answers: BTreeMap<Address, String>,
     leader: Option<Address>,
     /// Where the search goes on when nobody names a leader.
@@ -119,6 +121,7 @@ impl ShardRouter {
             given: addresses.len(),
             addresses,
             channels: BTreeMap::new(),
+            spares: BTreeMap::new(),
             answers: BTreeMap::new(),
             leader: None,
             next: 0,

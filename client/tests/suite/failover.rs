@@ -7,17 +7,21 @@ use quorate_client::Client;
 use tokio::time::{Instant, sleep};
 
 use crate::fake::Fake;
-use crate::fake::pipes::with_endpoints;
+use crate::fake::pipes::{behind_balancer, with_endpoints};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const ELECTION: Duration = Duration::from_millis(1500);
 const TARGET: Duration = Duration::from_secs(2);
 /// The leader's own address, and that of a load balancer whose connections reach it.
-const ENDPOINTS: [&str; 2] = ["fake:1", "balancer:1"];
+const ENDPOINTS: [&str; 3] = ["fake:1", "balancer:1", ONLY_BALANCER];
+const ONLY_BALANCER: &str = "a load balancer that hides the nodes";
 
 /// A leader and its follower.
 fn cluster(endpoint: &str) -> ([Fake; 2], Client) {
-    let ([leader, follower], client) = with_endpoints(TIMEOUT, [endpoint]);
+    let ([leader, follower], client) = match endpoint {
+        ONLY_BALANCER => behind_balancer(TIMEOUT),
+        _ => with_endpoints(TIMEOUT, [endpoint]),
+    };
     leader.state.lock().followers = vec![follower.address.clone()];
     follower.state.lock().leader_addr = Some(leader.address.clone());
     follower.state.lock().leader_elsewhere = Some(leader.address.clone());
@@ -94,4 +98,25 @@ async fn busy_producer_survives_the_replacement_of_every_node_that_it_knew() {
     freeze(&old, &new);
     producer.publish(Bytes::from_static(b"b")).await.unwrap();
     assert_eq!(new.bodies().last().unwrap(), "b");
+}
+
+#[tokio::test(start_paused = true)]
+async fn forwarded_idle_consumer_leaves_a_frozen_leader_within_two_seconds() {
+    for idle_ms in (0..3000).step_by(300) {
+        let ([forwarder], client) = behind_balancer(TIMEOUT);
+        forwarder.state.lock().leader_addr = Some("old:1".into());
+        forwarder.state.lock().leader_elsewhere = Some("old:1".into());
+        // It redirects once. When the client returns, it serves the calls as if it forwarded them.
+        let queue = client.raw_queue("q");
+        let (consumer, ()) = tokio::join!(queue.consumer().attach(), async {
+            sleep(Duration::from_millis(100)).await;
+            forwarder.state.lock().leader_elsewhere = None;
+        });
+        let _consumer = consumer.unwrap();
+        sleep(Duration::from_millis(idle_ms) + ELECTION).await;
+        assert_eq!(forwarder.state.lock().attaches.len(), 1);
+        forwarder.state.lock().leader_addr = Some("new:1".into());
+        sleep(TARGET - ELECTION).await;
+        assert_eq!(forwarder.state.lock().attaches.len(), 2, "idle for {idle_ms} ms");
+    }
 }

@@ -1,6 +1,7 @@
 //! In-memory connections to fake servers, so that tests can run with paused time.
 
 use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -36,11 +37,36 @@ pub fn with_endpoints<const N: usize>(
     timeout: Duration,
     endpoints: impl IntoIterator<Item = impl Into<String>>,
 ) -> ([Fake; N], Client) {
+    let (fakes, pipes) = start();
+    (fakes, Client::builder().endpoints(endpoints).connector(pipes).timeout(timeout).build().unwrap())
+}
+
+/// Sends connections to the fakes in turn. Connecting to their own addresses hangs.
+struct Balancer(Pipes, AtomicUsize);
+
+impl Connector for Balancer {
+    fn connect(&self, host: &str, _: u16) -> BoxFuture<'static, io::Result<BoxedIo>> {
+        if host != "balancer" {
+            return Box::pin(std::future::pending());
+        }
+        let index = self.1.fetch_add(1, Ordering::Relaxed) % self.0.0.len();
+        self.0.connect(host, index as u16 + 1)
+    }
+}
+
+/// Starts `N` fakes, and a client that reaches them only through a load balancer.
+pub fn behind_balancer<const N: usize>(timeout: Duration) -> ([Fake; N], Client) {
+    let (fakes, pipes) = start();
+    let builder = Client::builder().endpoints(["balancer:1"]).timeout(timeout);
+    (fakes, builder.connector(Balancer(pipes, AtomicUsize::new(0))).build().unwrap())
+}
+
+fn start<const N: usize>() -> ([Fake; N], Pipes) {
     let mut pipes = Pipes(Vec::new());
     let fakes = std::array::from_fn(|index| {
         let (connect, accept) = mpsc::channel(8);
         pipes.0.push(connect);
         Fake::serve(format!("fake:{}", index + 1), ReceiverStream::new(accept).map(Ok))
     });
-    (fakes, Client::builder().endpoints(endpoints).connector(pipes).timeout(timeout).build().unwrap())
+    (fakes, pipes)
 }

@@ -1,0 +1,73 @@
+//! The connections on which a client asks for a silent leader's successor.
+//!
+//! A client may reach the cluster only through a load balancer: from outside, or while DNS still caches a
+//! new pod's name as missing. Spare connections to the same address then lead to other nodes.
+
+use std::collections::btree_map::Entry;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::ShardRouter;
+use super::members::{leader_of, members, members_within};
+use crate::connect::{Address, channel};
+
+/// Several at once, because each may lead to the silent node again.
+const SPARES: usize = 3;
+/// Calls are forwarded to a new leader that does not answer directly within this time.
+const DIRECT: Duration = Duration::from_millis(150);
+
+/// An address, and the number of a spare connection to it.
+pub(super) type Spare = (Address, usize);
+
+pub(super) enum Source {
+    Node(Address),
+    Spare(Spare),
+}
+
+impl Source {
+    pub(super) fn spares(address: &Address) -> impl Iterator<Item = Self> {
+        (0..SPARES).map(|number| Self::Spare((address.clone(), number)))
+    }
+}
+
+impl ShardRouter {
+    /// The leader that a source names. A spare that does not answer is replaced.
+    pub(super) async fn leader_by(&self, source: &Source) -> Option<Address> {
+        let spare = match source {
+            Source::Node(address) => return leader_of(&self.members_at(address).await?),
+            Source::Spare(spare) => spare,
+        };
+        let (channel, made) = match self.known.lock().spares.entry(spare.clone()) {
+            Entry::Occupied(open) => open.get().clone(),
+            Entry::Vacant(free) => {
+                let channel = channel(&spare.0, &self.connector, &self.headers).ok()?;
+                free.insert((channel, Instant::now())).clone()
+            }
+        };
+        let answer = members(channel).await;
+        if answer.is_none() {
+            self.known.lock().spares.retain(|key, open| key != spare || open.1 != made);
+        }
+        leader_of(&answer?)
+    }
+
+    pub(super) async fn can_reach(&self, node: &Address) -> bool {
+        let Ok((direct, _)) = self.channel(node) else { return false };
+        members_within(DIRECT, direct).await.is_some()
+    }
+
+    /// Where calls go next: to the new leader, or through the spare that named it if it cannot be reached.
+    pub(super) async fn route_to(&self, leader: Address, source: &Source) -> Address {
+        let Source::Spare(spare) = source else { return leader };
+        if self.can_reach(&leader).await {
+            return leader;
+        }
+        self.have_forwarded(&leader);
+        let mut known = self.known.lock();
+        if let Some((channel, _)) = std::mem::take(&mut known.spares).remove(spare) {
+            known.channels.insert(spare.0.clone(), (channel, Instant::now()));
+        }
+        spare.0.clone()
+    }
+}
