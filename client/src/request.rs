@@ -35,13 +35,16 @@ const KEPT: Duration = Duration::from_secs(60);
 const PROBE_DELAY: Duration = Duration::from_millis(50);
 /// A TTL of 0 would mean none.
 const TTL_MIN: Duration = Duration::from_millis(1);
+/// Publishing gets this long even if less time is left.
+const PUBLISH_MIN: Duration = Duration::from_secs(1);
 /// Once full partitions have refused this much of one request, no other is tried.
 const RESENT_BYTES_MAX: usize = 1 << 20;
 
 impl<T, C: Codec<T>> Queue<T, C> {
     /// Publishes a request and waits up to `at_most`, with millisecond precision, for the reply. The consumer
-    /// replies with [`Transaction::reply`]. The request's TTL is the time that is left when it is sent, and
-    /// publishing may take the client's timeout. The reply is a JSON value of at most 64 KiB.
+    /// replies with [`Transaction::reply`]. The request's TTL is the time that is left when it is sent.
+    /// Publishing is retried for that time, or one second if that is longer. The reply is a JSON value of
+    /// at most 64 KiB.
     ///
     /// # Errors
     /// [`Error::OutOfTime`] if no reply arrives in time: the request may have been processed, or may still be
@@ -126,12 +129,12 @@ impl<T, C: Codec<T>> Queue<T, C> {
             meta.ttl = Some(end.saturating_duration_since(Instant::now()).max(TTL_MIN));
             sent_bytes += body.len();
             let may_resend = !candidates.is_empty() && sent_bytes < RESENT_BYTES_MAX;
-            let transaction = Transaction::new(core.clone()).push(
-                self.name(),
-                Ok(body.clone()),
-                self.codec.content_type(),
-                meta,
-            );
+            // A later attempt would start the TTL again, for a caller that has stopped waiting.
+            let left = end.saturating_duration_since(Instant::now());
+            let mut sender = core.clone();
+            sender.calls.timeout = sender.calls.timeout.min(left.max(PUBLISH_MIN));
+            let transaction =
+                Transaction::new(sender).push(self.name(), Ok(body.clone()), self.codec.content_type(), meta);
             match transaction.commit().await {
                 Err(error) if error.is_backpressure() && may_resend => full = Some(error),
                 Ok(done) if core.calls.bound().is_none() && done.receipts().any(|it| it.position == 0) => {

@@ -38,3 +38,14 @@ async fn a_refusal_at_admission_leaves_an_unanswered_attempt_unknown() {
         assert!(matches!(error, Error::Unknown { .. }), "{case:?}: {error:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn request_is_not_sent_again_after_its_deadline() {
+    let ([fake], client) = in_memory(Duration::from_secs(30));
+    fake.state.lock().no_commit_stream = true;
+    fake.state.lock().refuses_only = Some((usize::MAX, "INVALID"));
+    let began = tokio::time::Instant::now();
+    let error = client.queue::<u32>("q").request::<u32>(1, Duration::from_secs(2)).await.unwrap_err();
+    assert!(matches!(error, Error::Unknown { .. }), "{error:?}");
+    assert_eq!(began.elapsed().as_secs(), 2);
+}
