@@ -203,6 +203,15 @@ impl Pages {
             true => *item.inputs.entry(child).or_insert(place),
             false => *item.output.get_or_insert(place),
         };
+        // A ledger that was created again may have another count, so the predicted partition is outdated.
+        if let Some([source, _]) = item.route
+            && !is_input
+            && item.uses_ledger()
+            && item.began < self.ledger_since
+        {
+            item.route = Some([source, first.partition]);
+            item.is_void |= item.touches(&self.losing);
+        }
         if first != place {
             let check = if is_input { "flow-once" } else { item.check("flow-once") };
             self.violate(
