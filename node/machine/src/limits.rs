@@ -174,3 +174,5 @@ pub const JOIN_TIMER_MARGIN_MS: u64 = 5000;
 pub const JOIN_RETRY_MS: u64 = 20;
 /// Timers that one attempt to limit a queue withdraws, counted once for each subscription.
 pub const TIMERS_WITHDRAWN_MAX: usize = 256;
+/// A partition that learns of a `latest` subscription later than this starts it at the time of its creation.
+pub const DEFINITION_LATE_MS: u64 = 1000;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::command::{CreateSub, Filter, Settings, Start, StartKind};
 use crate::error::{Done, Stop};
-use crate::limits::SUBSCRIPTIONS_MAX;
+use crate::limits::{DEFINITION_LATE_MS, SUBSCRIPTIONS_MAX};
 use crate::lookup;
 use crate::names::Name;
 use crate::reply::{Refusal, Reply};
@@ -92,6 +92,21 @@ pub(super) fn begin_to_look<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(
     let (from, to) = scan::catch_up(tx, id)?;
     tx.did(Kind::Begun, id, from, to);
     Ok(())
+}
+
+/// Where a subscription starts that partition 0 created at `start.at`. After an outage, `latest` would skip
+/// what has been published since. Otherwise it is more exact than a time, because the shards' clocks differ.
+pub(super) fn relayed_start<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    start: Start,
+) -> Result<Start, Stop> {
+    let is_late = start.at != 0 && tx.now_ms.saturating_sub(start.at) > DEFINITION_LATE_MS;
+    if start.kind() != StartKind::Latest || !is_late {
+        return Ok(start);
+    }
+    let by_time = position_of(tx, queue, &Start { kind: StartKind::Time.into(), ..start })?;
+    Ok(Start { kind: StartKind::Position.into(), at: by_time.min(position_of(tx, queue, &start)?) })
 }
 
 /// The position that a start means.

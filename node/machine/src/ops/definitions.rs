@@ -137,7 +137,8 @@ pub(super) fn adopt<S: Store>(
         let sub = lookup::sub(&tx.rows, id, &gone.name)?;
         super::delete_sub::remove(tx, sub, Name::or_default("name", &gone.name)?)?;
     }
-    for sub in wanted.subs.into_iter().filter(|sub| !old.contains(sub)) {
+    for mut sub in wanted.subs.into_iter().filter(|sub| !old.contains(sub)) {
+        sub.start = super::create_sub::relayed_start(tx, id, sub.start)?;
         let exists = old.iter().any(|old| old.name == sub.name);
         // A queue with priorities refuses an ordered subscription.
         tx.queue(id)?.settings.priorities &= exists || wanted.queue.priorities;

@@ -17,7 +17,7 @@ use crate::tables::row::{self, Ids, StoredParcel, Transit};
 use crate::tables::{QueueId, SubId, key};
 use crate::transit;
 use crate::tx::Tx;
-use crate::versions::OUTBOXES;
+use crate::versions::{JOINS, OUTBOXES};
 
 pub(crate) fn partition_queue<S: Store>(tx: &mut Tx<'_, S>, command: &PartitionQueue) -> Done {
     let PartitionQueue { ref create, partitions, raises, .. } = *command;
@@ -87,7 +87,13 @@ pub(super) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
         Ok(_) | Err(Stop::Refused(_)) => return op.apply(tx),
         Err(failed) => return Err(failed),
     };
-    let (namespace, name, start) = (namespace.to_owned(), name.to_owned(), start_of(&op)?);
+    let namespace = namespace.to_owned();
+    let name = name.to_owned();
+    let mut start = start_of(&op)?;
+    if tx.version >= JOINS && start.kind() == StartKind::Latest {
+        // For a partition that gets the definition late.
+        start.at = tx.now_ms;
+    }
     if let Some(own) = op.relayed_namespace() {
         *own = bind(own, 0);
     }

@@ -71,6 +71,9 @@ impl Naive {
                     return Err(invalid("start"));
                 }
                 Op::RemoveQueue(one) if one.if_empty || one.if_unused => return Err(invalid("queue")),
+                Op::CreateSub(one) if one.start.kind() == StartKind::Latest && own.has_joins => {
+                    Start { at: own.now_ms, ..one.start }
+                }
                 Op::CreateSub(one) => one.start,
                 _ => Start::default(),
             };
@@ -246,7 +249,10 @@ impl Naive {
     }
 
     fn adopt_sub(&mut self, place: &str, wanted: SubDefinition, exists: bool) -> Result<(), Refusal> {
-        let SubDefinition { name, settings, filter, forward, owner, options, is_paused, start } = wanted;
+        let SubDefinition { name, settings, filter, forward, owner, options, is_paused, mut start } = wanted;
+        if start.kind() == StartKind::Latest && start.at != 0 && self.now_ms.saturating_sub(start.at) > 1000 {
+            start.set_kind(StartKind::Time);
+        }
         let names = || (parts(place).0.to_owned(), parts(place).1.to_owned(), name.clone());
         self.owner = owner;
         let (namespace, queue, name) = names();

@@ -292,6 +292,19 @@ fn new_subscription_starts_at_the_same_point_in_every_partition() {
 }
 
 #[test]
+fn latest_subscription_gets_what_a_partition_stored_before_it_learned_of_it() {
+    let cluster = &mut Cluster::modelled().defining([partitioned(plain("jobs"), 2)]);
+    cluster.ok(1, transact(&bound(1), "jobs", &assigned(1, "a")));
+    cluster.world(0).after(100);
+    let start = Start { kind: StartKind::Latest.into(), at: 0 };
+    cluster.ok(0, CreateSub { queue: "jobs".into(), name: "new".into(), start, ..CreateSub::default() });
+    cluster.world(1).after(5000);
+    cluster.ok(1, transact(&bound(1), "jobs", &assigned(1, "bc")));
+    cluster.drain();
+    assert_eq!(read::stat(cluster.store(1), &bound(1), "jobs", "new").expect("it exists").length, 2);
+}
+
+#[test]
 fn partition_is_not_deleted_while_it_has_messages_in_transit() {
     let cluster = &mut Cluster::with([CreateQueue { routes: vec![">".into()], ..plain("jobs") }.into()]);
     let remove = PutNamespace { name: bound(1), revision: 1, quotas: None };
