@@ -156,7 +156,10 @@ pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -
         return Ok(());
     }
     let Some(log) = tx.queue(id)?.log.filter(|log| chunk.first < log.indexed_to) else { return Ok(()) };
-    let info = info(&tx.rows, id, chunk)?;
+    let mut info = info(&tx.rows, id, chunk)?;
+    if size::count_replaced(tx.queue(id)?, chunk, &mut info) {
+        tx.put_message(&key::log_row(id, LogRow::Chunk, chunk.first), &info)?;
+    }
     let has_work = is_sparse(chunk, &info, tx.version) || info.has_tombstones && chunk.end() <= log.purged_to;
     if has_work && !chunks::is_needed(tx, id, chunk)? {
         tx.rows.put(&key::log_row(id, LogRow::Sparse, chunk.first), Bytes::new())?;
@@ -188,7 +191,7 @@ pub(crate) fn copy_allowance<S: Store>(
         return Ok(0);
     }
     let size = tx.find_queue(id)?.as_ref().and_then(|queue| queue.log?.size);
-    // The count leaves out chunks from before version 7.
+    // The count leaves out chunks that retention has passed.
     let own = match chunk::at(&tx.rows, id, first)? {
         Some(chunk) => size::removed_bytes(&chunk, &info(&tx.rows, id, &chunk)?),
         None => 0,
@@ -293,6 +296,7 @@ fn remove<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, positions: &[u64]) -> Resul
         size::subtract(tx.queue(id)?, &chunk, &info);
         positions.into_iter().for_each(|position| info.remove(position - first));
         size::add(tx.queue(id)?, &chunk, &info);
+        size::count_replaced(tx.queue(id)?, &chunk, &mut info);
         tx.put_message(&key::log_row(id, LogRow::Chunk, first), &info)?;
         if is_sparse(&chunk, &info, tx.version) {
             tx.rows.put(&key::log_row(id, LogRow::Sparse, first), Bytes::new())?;

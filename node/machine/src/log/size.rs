@@ -4,10 +4,10 @@
 
 use super::{info, state};
 use crate::ops::log_settings;
-use crate::store::{Store, StoreError};
+use crate::store::{Read as _, Store, StoreError};
 use crate::tables::chunk::Chunk;
 use crate::tables::row::{LogChunk, LogSize, Queue};
-use crate::tables::{QueueId, key};
+use crate::tables::{Key, QueueId, Table, key};
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
@@ -36,9 +36,48 @@ pub(crate) fn configure<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(),
     Ok(())
 }
 
+/// Has ticks [`configure`] every log. An append does so too, but a full quota would refuse it.
+pub(crate) fn schedule_upgrade<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
+    let logs = key::all(Table::Log);
+    if tx.rows.first(&logs, &logs.end())?.is_some() {
+        tx.rows.put(&key::unmeasured_logs(), bytes::Bytes::new())?;
+    }
+    Ok(())
+}
+
+/// Configures the logs from `at` on. True if none is left.
+pub(crate) fn upgrade<S: Store>(
+    tx: &mut Tx<'_, S>,
+    at: &mut Option<Key>,
+    until: u64,
+) -> Result<bool, StoreError> {
+    let all = key::all(Table::Queue);
+    // Entries of version 6 can still follow the one that raised the version.
+    while tx.version >= JOINS && tx.rows.touched() < until {
+        let Some((row, _)) = tx.rows.first(at.as_ref().unwrap_or(&all), &all.end())? else { return Ok(true) };
+        let id = key::Fields::of(&row).queue()?;
+        if tx.find_queue(id)?.as_ref().and_then(|queue| queue.log).is_some_and(|log| log.size.is_none()) {
+            configure(tx, id)?;
+        }
+        *at = Some(Key::read(&row)?.next());
+    }
+    Ok(false)
+}
+
+/// Adds a chunk from version 6 to [`LogSize::replaced_bytes`]. Returns whether that has changed `info`.
+pub(super) fn count_replaced(queue: &mut Queue, chunk: &Chunk, info: &mut LogChunk) -> bool {
+    let is_measured = queue.log.is_some_and(|log| log.size.is_some());
+    if !is_measured || info.byte_weight != 0 || info.counts_replaced || info.removed.is_empty() {
+        return false;
+    }
+    info.counts_replaced = true;
+    add(queue, chunk, info);
+    true
+}
+
 /// What a chunk adds to [`LogSize::kept`], [`LogSize::dirty`] and [`LogSize::replaced_bytes`].
 pub(crate) fn weights(queue: &Queue, chunk: &Chunk, info: &LogChunk) -> [u64; 3] {
-    if chunk.first < queue.passed_to || info.byte_weight == 0 {
+    if chunk.first < queue.passed_to || info.byte_weight == 0 && !info.counts_replaced {
         return [0; 3];
     }
     let replaced = removed_bytes(chunk, info);

@@ -99,6 +99,7 @@ fn sweep_one<S: Store>(
             let id = fields.sub()?;
             OF_SUBS.into_iter().chain(OF_OPTIONS).map(|table| key::of_sub(table, id)).collect()
         }
+        Some(4) if *row == *key::unmeasured_logs() => return crate::log::size::upgrade(tx, at, until),
         Some(4) => return sweep_chunks(tx, fields.queue()?, at, until),
         Some(5) => return sweep::sweep(tx, fields.queue()?, at, until),
         Some(6) => {

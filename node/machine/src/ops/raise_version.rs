@@ -15,5 +15,8 @@ pub(crate) fn raise_version<S: Store>(tx: &mut Tx<'_, S>, command: RaiseVersion)
     if command.to > active {
         tx.rows.put(&key::version(), row::of_u32(command.to))?;
     }
+    if active < versions::JOINS && command.to >= versions::JOINS {
+        crate::log::size::schedule_upgrade(tx)?;
+    }
     Ok(Reply::VersionActive(active.max(command.to)))
 }

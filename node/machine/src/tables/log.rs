@@ -137,6 +137,9 @@ pub(crate) struct LogChunk {
     /// The weight of each of its bytes; 0 before version 7.
     #[prost(uint64, tag = "7")]
     pub byte_weight: u64,
+    /// Whether [`LogSize::replaced_bytes`] counts it although it has no weight.
+    #[prost(bool, tag = "8")]
+    pub counts_replaced: bool,
 }
 
 impl LogChunk {

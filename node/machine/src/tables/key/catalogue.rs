@@ -125,3 +125,8 @@ pub(crate) fn all_garbage_bodies() -> Key {
 pub(crate) fn forwards(namespace: u32) -> Key {
     Key::table(Table::Forward).u32(namespace)
 }
+
+/// Some logs from version 6 have yet to be measured.
+pub(crate) fn unmeasured_logs() -> Key {
+    Key::table(Table::Garbage).u8(4)
+}

@@ -312,7 +312,7 @@ fn compaction_frees_a_large_record_among_small_ones() {
 }
 
 #[test]
-fn large_record_that_version_6_has_only_marked_is_freed_after_the_next_append() {
+fn large_record_that_version_6_has_only_marked_is_freed_by_the_upgrade() {
     let mut world = World::new();
     let mixed = [[record("a", "1")], large("big"), [record("b", "1")]].concat();
     let appends = [append(&mixed, None), append(&[record("big", "small now")], None)].map(Op::from);
@@ -325,7 +325,7 @@ fn large_record_that_version_6_has_only_marked_is_freed_after_the_next_append() 
     let bytes = |world: &World| read::namespace(&world.store, "default").expect("it exists").bytes;
     assert_eq!(offsets(&world), [0, 2, 3]);
     assert!(bytes(&world) > 1000);
-    world.append(&[record("c", "1")], None);
+    world.ok(quorate_machine::command::RaiseVersion { to: quorate_machine::versions::JOINS });
     world.pass(0);
     assert!(bytes(&world) < 1000);
 }

@@ -1,9 +1,10 @@
 //! Compaction and retention around records that a subscription has parked.
 
 use quorate_machine::command::{
-    Action, Attach, CreateQueue, DeleteSub, Forward, OnExhausted, Order, Outcome, Purge, QueueSettings,
-    Settings, Unpark,
+    Action, Attach, Batch, CreateQueue, DeleteSub, Forward, OnExhausted, Order, Outcome, Purge,
+    QueueSettings, RaiseVersion, Settings, Unpark,
 };
+use quorate_machine::versions::{JOINS, OUTBOXES};
 
 use super::limits::{chunks, large, offsets, set_quota};
 use super::*;
@@ -150,4 +151,32 @@ fn unfinished_record_does_not_stop_retention_and_stays_in_its_subscription() {
     world.settle_one(got[0], Outcome::Release);
     world.settle_one(world.got()[0], Outcome::Ack);
     assert_eq!(chunks(&world), 0);
+}
+
+#[test]
+fn copies_at_the_quota_may_use_what_compaction_will_free_in_later_batches_of_version_6() {
+    let mut world = World::new();
+    let large = |key| record(key, &"x".repeat(2_000_000));
+    let batches = [vec![record("a", "1")], vec![record("b", "1"), large("busy")], vec![large("busy")]];
+    let appends = batches.map(|batch| Op::from(append(&batch, None)));
+    for op in [create(compacted()).into()].into_iter().chain(appends) {
+        let entry = Batch { format_version: OUTBOXES, ..Batch::new(world.clock_ms, vec![op.into()]) };
+        quorate_machine::apply(&mut world.store, &entry.encode_to_vec().into()).expect("it is valid");
+    }
+    world.ok(RaiseVersion { to: JOINS });
+    let queue = QueueSettings { max_length: 2, ..QueueSettings::default() };
+    world.ok(CreateQueue { name: "dead".into(), queue, ..CreateQueue::default() });
+    world.ok(Append { queue: "dead".into(), ..append(&vec![record("fills", "it"); 2], None) });
+    let forward = Forward { parked: "dead".into(), ..Forward::default() };
+    let settings = Settings { order: Order::None.into(), ..Settings::default() };
+    world.ok(CreateSub { settings, forward, ..subscribe("default") });
+    world.ok(attach(LOG, 1, 1));
+    for outcome in [Outcome::Park, Outcome::Park, Outcome::Ack, Outcome::Ack] {
+        world.settle_one(world.got()[0], outcome);
+    }
+    world.pass(LAG_MS);
+    set_quota(&mut world, 1_500_000);
+    world.ok(Purge { name: "dead".into(), ..Purge::default() });
+    world.pass(TOMBSTONE_MS);
+    assert_eq!(read::stat(&world.store, "", "dead", "").expect("it exists").length, 2);
 }
