@@ -51,6 +51,9 @@ def test_a_group_that_resets_to_the_end_skips_no_new_record(start, tmp_path):
     with consumer(cluster.bootstrap, "g", more) as reader:
         reader.subscribe(["emptied", "lost"])
         assert sorted(values(take(reader, 2))) == [b"emptied", b"lost"]
+    with Link(cluster.bootstrap) as link:
+        assert settled(lambda: join_share(link, "workers", "unread")) == Code.NONE
+    assert json.loads(cluster.cli("stat", "unread", "--sub=workers", "-o", "json"))["length"] == 1
     # New commits are returned as they are.
     commit(cluster, ("emptied", 0, 1))
     assert committed(cluster, ("emptied", 0)) == [1]
@@ -90,6 +93,8 @@ def test_a_group_starts_at_the_first_record_of_a_namespace_that_is_created_again
     cluster, backup = start("--kafka-namespace", "apart", size=1), tmp_path / "backup"
     cluster.cli("cluster", "backup", backup)
     restore(cluster, backup)
+    with Link(cluster.bootstrap) as link:
+        assert join_share(link, "workers", "t") == Code.COORDINATOR_NOT_AVAILABLE
     cluster.cli("namespace", "create", "apart", "--partitions=1", "--timeout=60s")
     write(cluster.bootstrap, create(cluster.bootstrap, name="t"), numbers(5))
     assert committed(cluster, ("t", 0)) == [0]

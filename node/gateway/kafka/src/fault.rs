@@ -48,6 +48,14 @@ impl Fault {
         Self { code, ..self }
     }
 
+    /// For a failed admission at a coordinator. Clients then wait for a missing namespace, and do not exit.
+    pub(crate) fn of_admission(self) -> Self {
+        match self.code {
+            Code::UnknownTopicOrPartition => Self { code: Code::CoordinatorNotAvailable, ..self },
+            _ => self,
+        }
+    }
+
     /// As clients expect it from an administrative request.
     pub(crate) fn of_controller(self) -> Self {
         let code = match self.code {

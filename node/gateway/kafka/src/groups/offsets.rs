@@ -267,7 +267,7 @@ async fn find(
     wanted: Option<&[(&str, &[i32])]>,
     needs_stable: bool,
 ) -> Result<Found, Fault> {
-    let (service, context) = (caller.service(), caller.home().await?);
+    let (service, context) = (caller.service(), caller.home().await.map_err(Fault::of_admission)?);
     permit(&context, LOOK, group)?;
     let counts = Vec::from_iter(wanted.into_iter().flatten().map(|(topic, each)| (*topic, each.len())));
     caller.spend_on_partitions(counts).await?;

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::ResponseError as Code;
+use quorate_machine::command::StartKind;
 use quorate_machine::limits::LOST_OFFSETS_MS;
 use quorate_machine::read::NUMBERS_PER_MS;
 use quorate_node::service::{Context, Service};
@@ -102,12 +103,21 @@ pub(super) fn corrected(commit: &Offset, partition: &End, lost_at_ms: u64) -> i6
     if is_outdated { start } else { commit.offset }
 }
 
-/// Whether a topic is newer than a recent loss. A group that seems new to it may have been reading it.
-pub(crate) fn may_replace_lost_topic(
+/// The start of a share group that asks for `latest`. A recent loss may have taken its subscription.
+pub(crate) fn share_start(
     service: &Service,
     context: &Context,
     topic: &str,
-) -> Result<bool, Fault> {
+) -> Result<(StartKind, u64), Fault> {
+    Ok(match service.loss_time_ms(context, 0)?.filter(|at_ms| is_recent(service, context, *at_ms)) {
+        None => (StartKind::Latest, 0),
+        Some(_) if may_replace_lost_topic(service, context, topic)? => (StartKind::Earliest, 0),
+        Some(lost_at_ms) => (StartKind::Time, lost_at_ms.min(service.time_ms(context))),
+    })
+}
+
+/// Whether a topic is newer than a recent loss. A group that seems new to it may have been reading it.
+fn may_replace_lost_topic(service: &Service, context: &Context, topic: &str) -> Result<bool, Fault> {
     let Some(lost_at_ms) = service.loss_time_ms(context, 0)? else { return Ok(false) };
     let Ok(log) = service.log(context, topic) else { return Ok(false) };
     Ok(is_recent(service, context, lost_at_ms) && is_new(log.created_at_ms, log.may_replace_lost, lost_at_ms))
@@ -125,4 +135,22 @@ fn may_precede(commit: &Offset, lost_at_ms: u64) -> bool {
 /// Whether all records of a partition are from after this loss, or after one shortly before it.
 fn is_new(created_at_ms: u64, has_jumped: bool, lost_at_ms: u64) -> bool {
     created_at_ms >= lost_at_ms || has_jumped && created_at_ms + LOST_OFFSETS_MS >= lost_at_ms
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn known_ends_are_bounded_and_apply_only_to_their_own_loss() {
+        let mut known = KnownEnds::default();
+        let place = |partition: usize| ("t".to_owned(), partition as u32);
+        for partition in 0..=KNOWN_ENDS_MAX {
+            known.update(1, "shop", &place(partition), Some(End::default()));
+        }
+        assert_eq!(known.0.len(), KNOWN_ENDS_MAX);
+        assert!(known.update(1, "shop", &place(1), None).is_some());
+        assert!(known.update(2, "shop", &place(1), None).is_none());
+        assert!(known.update(1, "other", &place(1), None).is_none());
+    }
 }

@@ -82,14 +82,11 @@ pub(crate) async fn subscribe(
         on_exhausted: OnExhausted::Park.into(),
         ..Settings::default()
     };
-    let kind = if configs.text("share.auto.offset.reset") == "earliest"
-        || groups::restored::may_replace_lost_topic(service, context, topic)?
-    {
-        StartKind::Earliest
-    } else {
-        StartKind::Latest
+    let (kind, at) = match configs.text("share.auto.offset.reset") {
+        "earliest" => (StartKind::Earliest, 0),
+        _ => groups::restored::share_start(service, context, topic)?,
     };
-    let start = Start { kind: kind.into(), at: 0 };
+    let start = Start { kind: kind.into(), at };
     Ok(service
         .share_log(context, CreateSub { queue: topic.into(), name, settings, start, ..CreateSub::default() })
         .await?)
