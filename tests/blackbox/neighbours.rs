@@ -158,7 +158,7 @@ fn rate_beside(cluster: &Cluster, deed: Deed, flags: &[&str]) -> f64 {
 /// Stalled readers and connection floods must not exhaust the node's send buffers or accept backlog.
 #[test]
 #[ignore = "full tier: slow"]
-fn hostile_client_cannot_exhaust_node_memory_or_starve_other_clients() {
+fn hostile_client_cannot_exhaust_node_memory_or_lock_out_a_publisher() {
     for (name, deed) in DEEDS {
         let rate = rate_beside(&cluster(), deed, &["--rate", "500", "--seconds", "3"]);
         assert!(rate > 0.0, "nothing was published beside {name}");
