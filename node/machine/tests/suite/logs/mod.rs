@@ -4,6 +4,7 @@ mod limits;
 mod model;
 mod parked;
 mod rules;
+mod workers;
 
 use bytes::Bytes;
 use prost::Message as _;
