@@ -27,6 +27,11 @@ pub(super) fn group(name: &str) -> GroupId {
 }
 
 impl Member {
+    /// A client that commits without joining.
+    pub(super) fn outside() -> Self {
+        Self { generation: -1, ..Self::default() }
+    }
+
     /// Joins, or joins again, and so starts a generation.
     pub(super) async fn join(&self, peer: &mut Peer) -> Result<Self, Code> {
         let join = JoinGroupRequest::default()

@@ -1,11 +1,13 @@
 //! Recovers a transaction's partition from a replica that missed its commit, and then its coordinator from
-//! one that missed a whole transaction. Neither may stay open, and no reader may skip a new record.
+//! one that missed a whole transaction and a commit. Neither transaction may stay open, and no reader may
+//! skip a new record.
 
 use std::ops::Range;
 
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::TransactionalId;
 
+use super::group::{self, Member};
 use super::peer::{Peer, Place, Producer};
 use super::{EVENTS, ask, set_up, told};
 use crate::disk::Loss;
@@ -14,6 +16,8 @@ use crate::drills::shards::catalogue::{gather, pause};
 use crate::drills::shards::loss::recover_from;
 
 const PLACE: Place = (EVENTS, 1);
+/// The partition in which the group commits.
+const READ_BY_GROUP: Place = (EVENTS, 0);
 const DATA_NODES: Range<usize> = 3..6;
 
 pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
@@ -25,18 +29,41 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     let producer = ask(stage, "begin", async |mut peer| begin(&mut peer, 1).await.map_err(told))?;
     let others = stop_one_of(stage, DATA_NODES)?;
     ask(stage, "commit", move |mut peer| async move { peer.end(id(), producer, true).await.map_err(told) })?;
-    write(stage, 2)?;
+    write(stage, PLACE, 2)?;
     recover_from(stage, &others)?;
     expect(stage, 0, &[1])?;
-    write(stage, 3)?;
+    write(stage, PLACE, 3)?;
     // This reader has seen the lost record.
     expect(stage, 2, &[3])?;
 
+    write(stage, READ_BY_GROUP, 6)?;
+    commit(stage, 0)?;
     let others = stop_one_of(stage, NODES)?;
+    commit(stage, 1)?;
     ask(stage, "begin again", async |mut peer| begin(&mut peer, 4).await.map_err(told))?;
     recover_from(stage, &others)?;
-    write(stage, 5)?;
-    expect(stage, 0, &[1, 3, 5])
+    write(stage, PLACE, 5)?;
+    expect(stage, 0, &[1, 3, 5])?;
+    check_restored_commit(stage)
+}
+
+fn commit(stage: &mut Stage, offset: i64) -> Outcome {
+    ask(stage, "commit an offset", move |mut peer| async move {
+        Member::outside().commit(&mut peer, offset).await.map_err(told)
+    })
+}
+
+/// The recovery has brought back the older commit. Once that is out of range, a client would skip to the end.
+fn check_restored_commit(stage: &mut Stage) -> Outcome {
+    write(stage, READ_BY_GROUP, 7)?;
+    let unread = ask(stage, "resume the group", async |mut peer| {
+        let start = peer.trim(READ_BY_GROUP, 1).await.map_err(told)?;
+        match group::committed(&mut peer, group::GROUP).await.map_err(told)? {
+            offset if offset < start => Err(format!("the commit {offset} is below the start {start}")),
+            offset => peer.read_all(READ_BY_GROUP, offset).await.map_err(told),
+        }
+    })?;
+    if unread == [7] { Ok(()) } else { Err(format!("the group continues with {unread:?}")) }
 }
 
 /// Returns the other nodes.
@@ -61,10 +88,10 @@ async fn begin(peer: &mut Peer, number: u64) -> Result<Producer, Code> {
     Ok(producer)
 }
 
-fn write(stage: &mut Stage, number: u64) -> Outcome {
+fn write(stage: &mut Stage, place: Place, number: u64) -> Outcome {
     ask(stage, "write a record", move |mut peer| async move {
         let producer = peer.init(None).await.map_err(told)?;
-        peer.produce(PLACE, producer, 0, number).await.map_err(told)
+        peer.produce(place, producer, 0, number).await.map_err(told)
     })
 }
 
