@@ -83,8 +83,8 @@ impl<T, C: Codec<T>> Queue<T, C> {
     }
 
     /// The partitions that can take a request, in the order of preference. Empty if the queue has none.
-    async fn candidates(&self, meta: &Meta) -> Result<Vec<u32>, Error> {
-        let core = self.core();
+    async fn candidates(&self, meta: &Meta, end: Instant) -> Result<Vec<u32>, Error> {
+        let core = until(end, self.core());
         let partitions = core.counts().get(&core.calls, self.name()).await?;
         if partitions == 0 {
             return Ok(Vec::new());
@@ -106,7 +106,7 @@ impl<T, C: Codec<T>> Queue<T, C> {
         end: Instant,
     ) -> Result<Core, Error> {
         meta.headers.retain(|(name, _)| name != REPLY_PARTITION);
-        let mut candidates = self.candidates(&meta).await?;
+        let mut candidates = self.candidates(&meta, end).await?;
         let mut full = None;
         let mut sent_bytes = 0;
         loop {
@@ -114,7 +114,7 @@ impl<T, C: Codec<T>> Queue<T, C> {
             let mut meta = meta.clone();
             let partition = match full.take() {
                 None if candidates.len() <= 1 => candidates.pop(),
-                None => Some(take_reachable(&core, &mut candidates, key).await?),
+                None => Some(take_reachable(&until(end, &core), &mut candidates, key).await?),
                 Some(refusal) => match timeout_at(end, take_reachable(&core, &mut candidates, key)).await {
                     Ok(Ok(partition)) if Instant::now() + TTL_MIN < end => Some(partition),
                     _ => return Err(refusal),
@@ -130,9 +130,7 @@ impl<T, C: Codec<T>> Queue<T, C> {
             sent_bytes += body.len();
             let may_resend = !candidates.is_empty() && sent_bytes < RESENT_BYTES_MAX;
             // A later attempt would start the TTL again, for a caller that has stopped waiting.
-            let left = end.saturating_duration_since(Instant::now());
-            let mut sender = core.clone();
-            sender.calls.timeout = sender.calls.timeout.min(left.max(PUBLISH_MIN));
+            let sender = until(end, &core);
             let transaction =
                 Transaction::new(sender).push(self.name(), Ok(body.clone()), self.codec.content_type(), meta);
             match transaction.commit().await {
@@ -160,6 +158,14 @@ impl<T, C: Codec<T>> Queue<T, C> {
         let answer = timeout_at(end, kv.wait(&key, 0, left)).await.unwrap_or(Ok(None))?;
         answer.ok_or_else(|| Error::OutOfTime { waited: at_most, last: "no reply received".into() })
     }
+}
+
+/// The same client, whose calls give up at `end`, or after [`PUBLISH_MIN`] if that is later.
+fn until(end: Instant, core: &Core) -> Core {
+    let left = end.saturating_duration_since(Instant::now());
+    let mut limited = core.clone();
+    limited.calls.timeout = core.calls.timeout.min(left.max(PUBLISH_MIN));
+    limited
 }
 
 /// Removes the first candidate that answers a read. A publish cannot serve as the probe: one that has no

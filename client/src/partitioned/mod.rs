@@ -96,7 +96,11 @@ impl Counts {
         let known = self.0.lock().get(queue).copied();
         let partitions = match known {
             Some((partitions, until)) if Instant::now() < until => return Ok(partitions),
-            Some((partitions, _)) => recount(&calls.unbound(), queue).await.unwrap_or(partitions),
+            Some((partitions, _)) => {
+                // The operation needs most of its time, also while partition 0 is down.
+                let deadline = Instant::now() + RECOUNT_TIMEOUT.min(calls.timeout / 4);
+                Box::pin(count(&calls.unbound(), queue, deadline)).await.unwrap_or(partitions)
+            }
             None => match count(&calls.unbound(), queue, calls.deadline()).await {
                 Ok(partitions) => partitions,
                 Err(error) if error.is_no_leader() || error.is_out_of_time() => return Err(error),

@@ -3,7 +3,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use quorate_client::Error;
 
-use crate::fake::pipes::in_memory;
+use crate::fake::pipes::{in_memory, unanswered};
 
 /// The sizes of the requests that 20 concurrent transactions arrive in.
 async fn requests(no_commit_stream: bool) -> Vec<usize> {
@@ -47,5 +47,14 @@ async fn request_is_not_sent_again_after_its_deadline() {
     let began = tokio::time::Instant::now();
     let error = client.queue::<u32>("q").request::<u32>(1, Duration::from_secs(2)).await.unwrap_err();
     assert!(matches!(error, Error::Unknown { .. }), "{error:?}");
+    assert_eq!(began.elapsed().as_secs(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn request_ends_at_its_deadline_although_no_node_tells_the_partitions() {
+    let client = unanswered(Duration::from_secs(30));
+    let began = tokio::time::Instant::now();
+    let error = client.queue::<u32>("q").request::<u32>(1, Duration::from_secs(2)).await.unwrap_err();
+    assert!(error.is_no_leader(), "{error:?}");
     assert_eq!(began.elapsed().as_secs(), 2);
 }

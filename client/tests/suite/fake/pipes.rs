@@ -61,6 +61,12 @@ pub fn behind_balancer<const N: usize>(timeout: Duration) -> ([Fake; N], Client)
     (fakes, builder.connector(Balancer(pipes, AtomicUsize::new(0))).build().unwrap())
 }
 
+/// A client whose attempts to connect hang.
+pub fn unanswered(timeout: Duration) -> Client {
+    let connector = Balancer(Pipes(Vec::new()), AtomicUsize::new(0));
+    Client::builder().endpoints(["fake:1"]).timeout(timeout).connector(connector).build().unwrap()
+}
+
 fn start<const N: usize>() -> ([Fake; N], Pipes) {
     let mut pipes = Pipes(Vec::new());
     let fakes = std::array::from_fn(|index| {
