@@ -314,7 +314,7 @@ fn of_operations() -> Vec<Pinned> {
         (
             "inspect",
             "name:text id:number cluster_id:text first:number last:number last_term:number committed:number time:time \
-             subscriptions:list-@inspected"
+             in_transit:number subscriptions:list-@inspected"
                 .into(),
             &["inspect {dir}/restored"],
         ),

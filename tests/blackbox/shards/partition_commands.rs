@@ -6,6 +6,7 @@ use quorate_client::{Quotas, Reason, partition_of};
 use serde_json::{Value, json};
 
 use super::{add, pin, run, shards, start};
+use crate::harness::curl::Curl;
 use crate::harness::{Cluster, runtime, s};
 
 const FIRST_SHARD: &str = "now has a data shard";
@@ -307,6 +308,26 @@ fn offline_inspect_command_reads_one_partition_at_a_time() {
     assert_eq!(column(&subscriptions[1..], "partition"), [0, 1, 2]);
     run(&cluster, &format!("{inspect} --queue q")).fails(1, &["give --partition, from 0 to 2"]);
     assert_eq!(rows(&cluster, &format!("{inspect} --queue q --partition 1"))[0]["body"], "m11");
+}
+
+#[test]
+fn offline_inspect_command_prints_what_a_data_shard_has_in_transit() {
+    let mut cluster = Cluster::start(1, &[]);
+    run(&cluster, "queue create q --partitions 2 --max-length 1").ok();
+    run(&cluster, "publish q full --partition 0").ok();
+    let http = Curl::new(&cluster.nodes()[0].http_addr);
+    for body in ["first", "second"] {
+        let publish = json!({ "publish": [{ "queue": "q", "message": { "body": body, "partition": 0 } }] });
+        assert_eq!(http.call("POST /v1/transact?partition=1", publish.to_string()).status, 202);
+    }
+    cluster.node(0).stop();
+
+    let inspect = format!("inspect {} --shard 1", cluster.nodes()[0].data_dir.display());
+    assert_eq!(row(&cluster, &inspect)["in_transit"], 2);
+    let waiting = rows(&cluster, &format!("{inspect} --in-transit --queue q"));
+    assert_eq!(Vec::from_iter(waiting.iter().map(|row| &row["body"])), ["first", "second"]);
+    assert!(rows(&cluster, &format!("{inspect} --in-transit --queue other")).is_empty());
+    run(&cluster, &format!("{inspect} --queue q")).fails(1, &["holds partition 1 of", "give --partition"]);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Prints the messages or keys in a stopped node's data directory as JSON lines.
 
+use bytes::Bytes;
 use quorate_client::Meta;
 use quorate_machine::command::{Start, StartKind};
 use quorate_machine::limits::{PAGE_MAX, PUBLISH_MESSAGES_MAX};
@@ -72,12 +73,20 @@ fn print(
     partition: Option<u32>,
     Stored { position, published_at_ms, message, .. }: Stored,
 ) -> Result<(), Failure> {
+    print_json(&labelled(partition, Value::Object(fields(position, published_at_ms, message)?)))
+}
+
+pub(super) fn fields(
+    position: u64,
+    published_at_ms: u64,
+    message: Bytes,
+) -> Result<Map<String, Value>, Failure> {
     let decoded = <Message as prost::Message>::decode(message);
     let Message { id, key, subject, headers, body, priority, .. } =
         decoded.map_err(|why| Failure::new(format!("message {position}: {why}"), ""))?;
     let headers = headers.into_iter().map(|header| (header.name, header.value)).collect();
     let meta = Meta { id, key, subject, headers, priority: priority as u8, ..Meta::default() };
-    print_json(&labelled(partition, Value::Object(json::message(position, published_at_ms, &meta, &body))))
+    Ok(json::message(position, published_at_ms, &meta, &body))
 }
 
 pub(super) fn kv(rows: &impl Read, namespace: &str) -> Result<(), Failure> {

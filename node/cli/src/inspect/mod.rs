@@ -2,15 +2,18 @@
 
 mod contents;
 mod overview;
+mod transit;
 
 use std::path::PathBuf;
 
 use quorate_machine::read;
+use quorate_machine::store::Read;
 use quorate_node::offline::Stopped;
 use quorate_storage::DataDir;
-use quorate_terms::partitions::bind;
+use quorate_terms::partitions::{bind, split};
 
 use crate::output::{Format, warn};
+use crate::partition::list_text;
 use crate::{Failure, partition, stopped};
 
 #[derive(clap::Args)]
@@ -39,6 +42,10 @@ pub(super) struct Args {
     /// Print the contents of the key-value store, one JSON object per line.
     #[arg(long, conflicts_with = "queue")]
     kv: bool,
+    /// Print what has yet to be relayed to other partitions, one JSON object per line. With --queue, only the
+    /// messages for that queue.
+    #[arg(long, conflicts_with_all = ["kv", "sub"])]
+    in_transit: bool,
     /// Namespace of the queue or key-value store.
     #[arg(long, value_name = "NAME", default_value = "default")]
     namespace: String,
@@ -67,9 +74,15 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 fn show(node: &Stopped, args: &Args) -> Result<(), Failure> {
     let namespace =
         args.partition.map_or_else(|| args.namespace.clone(), |number| bind(&args.namespace, number));
+    let rows = node.state.read();
+    if args.in_transit {
+        return transit::print(&rows, &args.namespace, args.partition, args.queue.as_deref());
+    }
+    if args.partition.is_none() && args.queue.is_some() {
+        check_first_partition(&rows, &args.namespace)?;
+    }
     match &args.queue {
         Some(queue) => {
-            let rows = node.state.read();
             let count = read::partitions(&rows, &namespace, queue)?;
             if count > 0 && args.partition.is_none() {
                 let action = format!("give --partition, from 0 to {}", count - 1);
@@ -77,7 +90,22 @@ fn show(node: &Stopped, args: &Args) -> Result<(), Failure> {
             }
             contents::messages(&rows, &namespace, queue, args.sub.as_deref())
         }
-        None if args.kv => contents::kv(&node.state.read(), &namespace),
+        None if args.kv => contents::kv(&rows, &namespace),
         None => overview::print(node, args.output),
     }
+}
+
+/// Without `--partition`, a queue that is only in later partitions would seem not to exist.
+fn check_first_partition(rows: &impl Read, namespace: &str) -> Result<(), Failure> {
+    let all = overview::namespaces(rows)?;
+    let own = all.iter().map(|name| split(name)).filter(|(name, _)| *name == namespace);
+    let mut held = Vec::from_iter(own.map(|(_, number)| number.unwrap_or(0)));
+    held.sort_unstable();
+    // Every shard has a namespace called `default`, also one that does not hold its partition 0.
+    let has_first = held.first() == Some(&0) && !read::queues(rows, namespace, "", 1)?.0.is_empty();
+    held.retain(|number| *number > 0);
+    if has_first || held.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(format!("this shard holds {} of {namespace}", list_text(&held)), "give --partition"))
 }

@@ -19,6 +19,7 @@ pub(super) fn print(node: &Stopped, output: Format) -> Result<(), Failure> {
     let (first, last) = (node.log.first(), node.log.last().unwrap_or_default());
     let committed = node.log.committed().max(node.state.flushed()).map_or(0, |id| id.index);
     let time = rfc3339(read::now_ms(&rows).map_err(ReadError::from)?);
+    let in_transit: u64 = super::transit::outboxes(&rows)?.iter().map(|outbox| outbox.messages).sum();
     if output == Format::Json {
         let one = |([namespace, queue, name], stat): ([String; 3], Stat)| {
             let (namespace, partition) = split(&namespace);
@@ -41,6 +42,7 @@ pub(super) fn print(node: &Stopped, output: Format) -> Result<(), Failure> {
             "last_term": last.term,
             "committed": committed,
             "time": time,
+            "in_transit": in_transit,
             "subscriptions": subscriptions(&rows)?.into_iter().map(one).collect::<Vec<_>>(),
         }));
     }
@@ -54,13 +56,17 @@ pub(super) fn print(node: &Stopped, output: Format) -> Result<(), Failure> {
         let figures = [stat.length.to_string(), stat.parked.to_string(), bytes_for_people(stat.bytes)];
         out.add_row([namespace_text(&namespace), queue, name].into_iter().chain(figures));
     }
-    print_table(&out)
+    print_table(&out)?;
+    if in_transit == 0 {
+        return Ok(());
+    }
+    print_line(&format!("in transit to other partitions: {in_transit}; --in-transit prints them"))
 }
 
 /// By the names of namespace, queue and subscription.
 fn subscriptions(rows: &impl Read) -> Result<Vec<([String; 3], Stat)>, ReadError> {
     let mut found = Vec::new();
-    for namespace in names(|after| read::namespaces(rows, after, 0), |one| one.name)? {
+    for namespace in namespaces(rows)? {
         for queue in names(|after| read::queues(rows, &namespace, after, 0), |one| one.name)? {
             let namespace = match read::partitions(rows, &namespace, &queue)? {
                 0 => namespace.clone(),
@@ -71,6 +77,11 @@ fn subscriptions(rows: &impl Read) -> Result<Vec<([String; 3], Stat)>, ReadError
         }
     }
     Ok(found)
+}
+
+/// The stored names, which include the number of any partition but the first.
+pub(super) fn namespaces(rows: &impl Read) -> Result<Vec<String>, ReadError> {
+    names(|after| read::namespaces(rows, after, 0), |one| one.name)
 }
 
 /// The names on all pages of a list.
