@@ -120,6 +120,7 @@ impl Actor {
             self.shared.connected.send_replace(true);
             let end = self.drive(stream).await;
             self.shared.connected.send_replace(false);
+            let lacks_queue = matches!(end, End::NoQueue);
             let pause = match end {
                 End::Reopen { pause } => pause,
                 End::NoQueue => {
@@ -134,6 +135,10 @@ impl Actor {
             }
             stream = match self.reopen().await {
                 Ok(stream) => stream,
+                Err(error) if lacks_queue && error.is_no_leader() => {
+                    let error = self.overdue().unwrap_or(error);
+                    return self.fail(&error).await;
+                }
                 Err(error) => return self.fail(&error).await,
             };
             if let Some(count) =
@@ -297,6 +302,9 @@ impl Actor {
                     Err(if error.retryable() { End::Reopen { pause: true } } else { End::Fatal(error) })
                 }
                 Some(Reason::UnknownQueue) if self.opener.added.is_some() && !self.is_gone => {
+                    let problem =
+                        "its partition lacks the queue; `quorate queue list` shows how to repair that";
+                    self.obstacle = Some(problem.into());
                     Err(End::NoQueue)
                 }
                 Some(Reason::Invalid) if count > 1 => {

@@ -81,8 +81,19 @@ pub(super) fn of_partition(client: &Client) -> Option<Failure> {
     let name = client.namespace();
     let id = shard_of(layout, &name, client.bound_partition()?);
     let shard = layout.shards.iter().find(|it| it.id == id && it.tolerance < 0)?;
-    let failure = Failure::new(describe(shard, layout, &name), advice(shard, layout));
-    Some(Failure { code: 4, retry: true, ..failure })
+    Some(unavailable(shard, layout, &name))
+}
+
+/// Why a command that needs all shards has failed, if one was found to be down.
+pub(super) fn of_any_shard(client: &Client) -> Option<Failure> {
+    let layout = FOUND.get()?;
+    let shard = layout.shards.iter().find(|it| it.active && it.tolerance < 0)?;
+    Some(unavailable(shard, layout, &client.namespace()))
+}
+
+fn unavailable(shard: &ShardInfo, layout: &Layout, namespace: &str) -> Failure {
+    let failure = Failure::new(describe(shard, layout, namespace), advice(shard, layout));
+    Failure { code: 4, retry: true, ..failure }
 }
 
 /// Names the shards of the namespace that were found to be down.

@@ -32,6 +32,7 @@ fn commands_name_the_shard_that_is_down() {
     until("no leader with a majority", s(60), || is_leaderless().then_some(()));
     let key = (0..).map(|n| format!("k{n}")).find(|key| partition_of(key.as_bytes(), 2) == 1).expect("a key");
     let publish = format!("publish q x --key {key}");
+    let backup = format!("cluster backup {}", cluster.dir().join("backup").display());
     for (line, code) in [
         ("queue show q", 0),
         ("queue list", 0),
@@ -43,6 +44,7 @@ fn commands_name_the_shard_that_is_down() {
         ("message status q twice", 4),
         ("message cancel q never", 4),
         (&*publish, 4),
+        (&*backup, 4),
         ("kv get a --partition 1", 4),
         ("sub create q audit", 3),
         ("sub pause q audit --timeout 5s", 3),
@@ -114,6 +116,9 @@ fn queue_that_a_restored_partition_lacks_is_reported_with_its_repair() {
         );
     }
     run(&cluster, "stat q").fails(1, &["a partition lacks", repair]);
+    let key = (0..).map(|n| format!("k{n}")).find(|key| partition_of(key.as_bytes(), 2) == 1).expect("a key");
+    let said = run(&cluster, &format!("publish q x --key {key} --timeout 5s")).stderr;
+    assert!(said.contains("its partition lacks the queue"), "{said}");
     let shown = Curl::new(&cluster.nodes()[0].http_addr).get("/v1/queues/q");
     assert!(shown["warnings"][0].as_str().is_some_and(|it| it.contains(repair)), "{shown}");
 

@@ -3,12 +3,13 @@
 use std::io::IsTerminal as _;
 
 use futures::{StreamExt as _, stream};
+use quorate_client::Error;
 
 use super::place::Place;
 use super::report;
 use crate::Failure;
 use crate::options::Options;
-use crate::outage::Needs;
+use crate::outage::{self, Needs};
 use crate::output::print_line;
 use crate::stop::Stop;
 use crate::units::rate;
@@ -41,9 +42,11 @@ pub(crate) async fn run(Args { path, rate, options }: Args) -> Result<(), Failur
             "specify a file, or use a pipe",
         ));
     }
-    let backup = options.connect_to(Needs::All).await?.cluster().backup(Some(rate)).await?;
+    let client = options.connect_to(Needs::All).await?;
+    let backup = client.cluster().backup(Some(rate)).await?;
     let bytes = stream::try_unfold(backup, |mut backup| async {
-        Ok(backup.next().await?.map(|bytes| (bytes, backup)))
+        let failed = |error: Error| outage::of_any_shard(&client).unwrap_or_else(|| error.into());
+        Ok(backup.next().await.map_err(failed)?.map(|bytes| (bytes, backup)))
     });
     let mut stop = Stop::listen()?;
     let summary = tokio::select! {
