@@ -11,6 +11,16 @@ fn reason<T>(outcome: Result<T, Error>) -> Option<Reason> {
     outcome.err().and_then(|error| error.reason().cloned())
 }
 
+/// Creates a user, and returns its client.
+async fn with_user(cluster: &Cluster, admin: &Client, name: &str, grant: Grant) -> Client {
+    let token = admin.users().new_token(name);
+    let user =
+        NewUser { token: Some(("t".into(), token.clone())), grants: vec![grant], ..NewUser::default() };
+    admin.users().create(name, user).await.expect("a new name");
+    let builder = Client::builder().endpoints(cluster.endpoints().split(',')).timeout(s(20));
+    builder.token(token.as_str()).build().expect("a client")
+}
+
 async fn create(client: &Client, queue: &str) -> Result<(), Error> {
     client.queues().create(queue, QueueSettings::default()).await.map(drop)
 }
@@ -139,5 +149,37 @@ fn per_user_rate_and_connection_limits_are_enforced() {
         let second = client().with_timeout(s(3)).raw_queue("q").consumer().attach().await;
         let told = second.err().expect("one connection too many").to_string();
         assert!(told.contains("connection limit"), "{told}");
+    });
+}
+
+/// Every idle stream makes one such call a second.
+#[test]
+fn checks_of_the_leader_do_not_count_against_the_user_rate_limit() {
+    let cluster = Cluster::start(1, &["--user-requests-per-second", "1"]);
+    runtime().block_on(async {
+        let ada = with_user(&cluster, &cluster.client(s(30)), "ada", Grant::admin()).await.cluster();
+        // The limit would admit a fifth of them before their timeout.
+        let all = futures::future::try_join_all((0..100).map(|_| ada.members())).await;
+        all.expect("none is refused");
+    });
+}
+
+#[test]
+fn explain_shows_the_names_of_fan_ins_only_to_those_who_may_read_messages() {
+    let cluster = Cluster::start(1, &[]);
+    runtime().block_on(async {
+        let open = cluster.client(s(30));
+        create(&open, "q").await.expect("created");
+        let child = open.transaction().fan_in("secret", (0, 2), &open.queue::<u32>("q"), 1);
+        child.commit().await.expect("a commit");
+        let admin = with_user(&cluster, &open, "ada", Grant::admin()).await;
+        for (name, permission, sees) in
+            [("pia", Permission::Publish, false), ("pete", Permission::Peek, true)]
+        {
+            let user = with_user(&cluster, &admin, name, Grant::queue("q", [permission])).await;
+            let found = user.subscriptions("q").explain("default").await.expect("any grant will do");
+            let found = format!("{found:?}");
+            assert!(found.contains("FanIn") && found.contains("secret") == sees, "{found}");
+        }
     });
 }

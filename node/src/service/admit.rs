@@ -63,6 +63,27 @@ impl Service {
         credentials: &'a Credentials,
         target: Target,
     ) -> BoxFuture<'a, Result<Context, AdmitError>> {
+        self.admit_with(credentials, target, true)
+    }
+
+    /// Admits the call with which a client checks its leader. The user's rate limit does not apply: idle
+    /// streams would use it up, and a throttled answer would look like a frozen leader.
+    ///
+    /// # Errors
+    /// See [`AdmitError`].
+    pub fn admit_liveness_check<'a>(
+        &'a self,
+        credentials: &'a Credentials,
+    ) -> BoxFuture<'a, Result<Context, AdmitError>> {
+        self.admit_with(credentials, Target::Node, false)
+    }
+
+    fn admit_with<'a>(
+        &'a self,
+        credentials: &'a Credentials,
+        target: Target,
+        is_rate_limited: bool,
+    ) -> BoxFuture<'a, Result<Context, AdmitError>> {
         Box::pin(async move {
             self.check_serving()?;
             let directory = &self.0.directory;
@@ -101,7 +122,9 @@ impl Service {
                 Context::new(principal, or_default(target.namespace().unwrap_or_default().into()), served);
             context.is_legacy = matches!(target, Target::NamespaceIn(_, None));
             self.check_version(&context).await?;
-            self.let_ask(&context).await?;
+            if is_rate_limited {
+                self.let_ask(&context).await?;
+            }
             Ok(context)
         })
     }

@@ -123,6 +123,14 @@ impl Service {
                 {
                     key.clear();
                 }
+                match obstacle {
+                    Obstacle::FanIn { name, .. } => name.clear(),
+                    Obstacle::StepRejected { name, reason, .. } => {
+                        name.clear();
+                        *reason = "hidden without `peek` or `consume`".into();
+                    }
+                    _ => {}
+                }
             }
         }
         Ok((obstacles, applied_index))

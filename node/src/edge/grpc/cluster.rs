@@ -30,7 +30,7 @@ impl Cluster for Api {
         request: Request<v1::MembersRequest>,
     ) -> Result<Response<v1::MembersResponse>, Status> {
         let who = credentials(&request);
-        let context = self.admit_to_node(&who).await?;
+        let context = self.0.admit_liveness_check(&who.credentials).await.map_err(Failure::from)?;
         let found = self.0.members(&context, who.shard.unwrap_or(FIRST)).await.map_err(Failure::from)?;
         let members = found.membership.members.iter().map(|member| v1::Member {
             id: member.id,
