@@ -78,7 +78,7 @@ pub struct Args {
     #[arg(long, value_name = "BOOL")]
     kafka_auto_create: Option<String>,
     /// Address (host:port) that clients use to reach this node, if it differs from the listen address, as in
-    /// a container or behind a load balancer
+    /// a container. Each node needs its own, also behind a load balancer
     #[arg(long, value_name = "ADDR")]
     advertise_client_addr: Option<String>,
     /// Address (host:port) that other nodes use to reach this node, if it differs from the listen address
