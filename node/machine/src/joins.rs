@@ -8,11 +8,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use quorate_terms::joins::{
-    EVENT_BYTES_MAX, EVENT_HEADER, EVENT_PREFIX, KEPT_MESSAGE_BYTES_MAX, STEP_FIELD, TIMEOUT_HEADER,
+    EVENT_BYTES_MAX, EVENT_HEADER, EVENT_PREFIX, FAN_IN_PREFIX, KEPT_MESSAGE_BYTES_MAX, STEP_FIELD,
+    TIMEOUT_HEADER,
 };
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Join, JoinKind, Parcel};
+use crate::command::{Join, JoinKind, Parcel, Put};
 use crate::message::Message;
 use crate::names::KvKey;
 use crate::reply::Refusal;
@@ -281,6 +282,12 @@ pub(crate) fn read(rows: &impl Read, namespace: u32, name: KvKey<'_>) -> Result<
         Ok(Record::TimedFanIn { .. } | Record::WaitingWithoutTimer(_)) | Err(_) => Found::Other,
         Ok(record) => Found::Record(record),
     })
+}
+
+/// Whether a write replaces another value with an incomplete fan-in.
+pub(crate) fn reopens(put: &Put, old: &[u8]) -> bool {
+    let is_open = |value| serde_json::from_slice(value).is_ok_and(|it: Record| it.open_children().is_some());
+    put.key.starts_with(FAN_IN_PREFIX) && is_open(&put.value) && !is_open(old)
 }
 
 /// The waiter without a timer whose message has this id, if it waits in this queue or was cancelled.

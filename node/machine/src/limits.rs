@@ -149,10 +149,14 @@ pub const FAILURES_RESERVE_BYTES: u64 = 1 << 20;
 pub const KV_RESERVE_KEYS: u64 = 16_384;
 /// The same for bytes.
 pub const KV_RESERVE_BYTES: u64 = 4 << 20;
-/// Compaction spares a record no longer once its namespace has used half of its byte quota.
+/// Compaction spares a record no longer once its namespace is near its byte quota.
 pub const SPARED_NEAR_QUOTA_MS: u64 = 10_000;
 /// By how much the copies from compacted logs may exceed the byte quota, besides the replaced records.
 pub const COPIES_RESERVE_BYTES: u64 = 1 << 20;
+/// By how much a batch of tombstones for a compacted log may exceed the byte quota.
+pub const TOMBSTONES_RESERVE_BYTES: u64 = 1 << 20;
+/// By how much one queue may exceed the byte quota before relayed messages of fan-ins and events wait for it.
+pub const JOINS_RESERVE_BYTES: u64 = 1 << 20;
 /// For this long after a data loss, a new queue starts above all earlier offsets instead of at 0.
 pub const LOST_OFFSETS_MS: u64 = 24 * 3_600_000;
 /// How often a log is checked whose next chunk has an event time in the future, or is spared by compaction.

@@ -94,6 +94,10 @@ impl RecordFields {
     }
 }
 
+/// A message without any content, with its empty body spelled out. Quotas and limits count encoded bytes, so
+/// they would not apply to one of zero bytes.
+pub const EMPTY_MESSAGE: &[u8] = &[5 << 3 | 2, 0];
+
 /// One header of a message.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Header {

@@ -17,6 +17,11 @@ pub(crate) fn check(what: &'static str, would_be: u64, quota: u64) -> Result<(),
 
 /// The same of so many more bytes.
 pub(crate) fn check_bytes(namespace: &Namespace, more: u64) -> Result<(), Refusal> {
-    let would_be = namespace.stored_bytes().saturating_add(more);
+    check_bytes_beyond(namespace, more, 0)
+}
+
+/// The same if they may exceed the quota by `allowance`.
+pub(crate) fn check_bytes_beyond(namespace: &Namespace, more: u64, allowance: u64) -> Result<(), Refusal> {
+    let would_be = namespace.stored_bytes().saturating_add(more).saturating_sub(allowance);
     if more == 0 { Ok(()) } else { check("bytes", would_be, namespace.quotas().bytes) }
 }

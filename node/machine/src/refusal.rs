@@ -125,7 +125,7 @@ pub enum Refusal {
         "earlier steps of {name:?} may be waiting for shard {shard}, which is down; retry when it is back"
     )]
     StepsHeldUp {
-        /// The key of the fan-in or event.
+        /// The key of the fan-in or event, or the partition that relays its step.
         name: String,
         /// The shard that is down.
         shard: u32,

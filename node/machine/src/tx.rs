@@ -52,8 +52,8 @@ pub(crate) struct Tx<'a, S: Store> {
     pub(crate) joining: Joining,
     pub(crate) sent: Sent,
     pub(crate) appending: crate::log::Appending,
-    /// By how much the copy that is being stored may exceed the byte quota.
-    pub(crate) copy_allowance: u64,
+    /// By how much what is being stored may exceed the byte quota, because compaction waits for it.
+    pub(crate) quota_allowance: u64,
     /// See [`Tx::has_unsent`].
     pub(crate) some_unsent: Option<bool>,
     /// See [`Tx::numbers_from`].
@@ -113,7 +113,7 @@ impl<'a, S: Store> Tx<'a, S> {
             joining: Joining::No,
             sent: Sent::default(),
             appending: Default::default(),
-            copy_allowance: 0,
+            quota_allowance: 0,
             some_unsent: None,
             numbers_from: None,
             budget,

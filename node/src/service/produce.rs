@@ -3,6 +3,7 @@
 //! Batches are proposed in the order they are read, and responses are sent in the same order.
 //! [`Admission`](super::admission::Admission) limits the bytes in flight across all streams.
 
+use std::borrow::Cow;
 use std::cell::LazyCell;
 use std::sync::Arc;
 
@@ -11,6 +12,7 @@ use futures::{Stream, StreamExt as _};
 use quorate_machine::command::{CloseProducer, Measured, Op, OpenProducer, Publish};
 use quorate_machine::limits::{PUBLISH_BYTES_MAX, PUBLISH_MESSAGES_MAX};
 use quorate_machine::message::ASSIGNED;
+use quorate_machine::message::EMPTY_MESSAGE;
 use quorate_machine::reply::{PositionRun, ProducerOpened, Refusal, Reply};
 use quorate_machine::versions::OUTBOXES;
 use quorate_machine::{admit, is_limited};
@@ -296,8 +298,12 @@ pub(super) fn pack(messages: &[Bytes], shard: &Shard) -> Result<(Vec<u32>, Bytes
         let problem = "needs format version 6: run `quorate cluster upgrade finalize`".into();
         return Err(Refusal::Invalid { field: "partition", problem });
     }
+    let mut messages = Cow::Borrowed(messages);
+    if messages.iter().any(Bytes::is_empty) {
+        messages.to_mut().iter_mut().filter(|it| it.is_empty()).for_each(|it| *it = EMPTY_MESSAGE.into());
+    }
     at_most("messages", messages.iter().map(Bytes::len).sum(), PUBLISH_BYTES_MAX)?;
-    let (lengths, bytes) = Publish::pack(messages);
+    let (lengths, bytes) = Publish::pack(&messages);
     Ok((lengths, bytes, attributes))
 }
 

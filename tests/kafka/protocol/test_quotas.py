@@ -5,8 +5,10 @@ import socket
 
 from conformance.harness.common import until
 
+from harness.broker import output
+
 from .clients import numbers
-from .tenants import bearing, join_share, send_share_fetch
+from .tenants import bearing, join_share, keyed, send_share_fetch
 from .wire import Code, Transaction, batch, records, settled
 
 
@@ -69,6 +71,26 @@ def test_producer_states_count_against_the_byte_quota(tenant):
     assert 80 <= [tenant.link.receipt()[0] for _ in range(200)].count(Code.NONE) <= 100
     tenant.http("DELETE", "queues/t")
     until("the quota to return", lambda: tenant.stored_bytes() < 256)
+
+
+def test_empty_messages_count_against_the_byte_quota(tenant):
+    tenant.create("t", config={"message.timestamp.type": "LogAppendTime"})
+    tenant.http("PUT", "queues/q", {})
+    before = tenant.stored_bytes()
+    tenant.write("t", batch(*[b""] * 100))
+    assert records(tenant.link.fetch("t")) == [(offset, b"") for offset in range(100)]
+    assert tenant.stored_bytes() == before + 200
+    output(tenant.run("publish", "q", ""))
+    assert tenant.stored_bytes() > before + 200
+
+
+def test_tombstones_are_accepted_at_the_byte_quota(tenant):
+    tenant.create("t", config={"cleanup.policy": "compact"})
+    keys = [b"key %d" % nth for nth in range(500)]
+    tenant.write("t", keyed([(key, b"value") for key in keys]))
+    tenant.set_quotas(bytes=1000)
+    assert tenant.link.produce("t", keyed([(keys[0], b"")]))[0] != Code.NONE
+    tenant.write("t", keyed([(key, None) for key in keys]))
 
 
 def test_stack_traces_count_against_the_byte_quota(tenant):

@@ -13,7 +13,7 @@ use quorate_simpoint::{Bug, planted};
 
 use super::{Hidden, info, size, split, state};
 use crate::command::Compaction;
-use crate::limits::{COPIES_RESERVE_BYTES, RETAIN_RECHECK_MS, SPARED_NEAR_QUOTA_MS};
+use crate::limits::{COPIES_RESERVE_BYTES, PUBLISH_BYTES_MAX, RETAIN_RECHECK_MS, SPARED_NEAR_QUOTA_MS};
 use crate::message::RecordFields;
 use crate::ops::log_settings;
 use crate::quotas;
@@ -204,7 +204,7 @@ fn is_sparse(chunk: &Chunk, info: &LogChunk, version: u32) -> bool {
         || version >= JOINS && 2 * size::removed_bytes(chunk, info) > chunk.bytes(chunk.first, chunk.end())
 }
 
-/// Replaced records must not use up the byte quota.
+/// Replaced records must not use up the byte quota, nor keep out the largest batch.
 fn spared_for_ms<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -216,8 +216,8 @@ fn spared_for_ms<S: Store>(
         return Ok(age_ms);
     }
     let namespace = tx.namespace(id.namespace)?;
-    let is_half_full = quotas::check_bytes(namespace, namespace.stored_bytes()).is_err();
-    Ok(if is_half_full { SPARED_NEAR_QUOTA_MS } else { age_ms })
+    let headroom = namespace.stored_bytes().max(PUBLISH_BYTES_MAX as u64);
+    Ok(if quotas::check_bytes(namespace, headroom).is_err() { SPARED_NEAR_QUOTA_MS } else { age_ms })
 }
 
 /// The last chunk stays, as in Kafka. Many clients cannot pass a gap at the end of a log.

@@ -215,12 +215,12 @@ impl Copier {
         }
         let message = self.read(tx, of, number)?;
         // Otherwise the copy would wait for compaction, which waits for the copy.
-        tx.copy_allowance = crate::log::compact::copy_allowance(tx, of.source(), of.chunk)?;
+        tx.quota_allowance = crate::log::compact::copy_allowance(tx, of.source(), of.chunk)?;
         let sent = match &of.dead_letter {
             Some(to) => dead_letter::publish(tx, (of, number), to, &message, has_waited, permits)?,
             None => forward_rule::publish(tx, of, of.first_position + number as u64, message)?,
         };
-        tx.copy_allowance = 0;
+        tx.quota_allowance = 0;
         take_noted(tx, &mut self.fresh);
         Ok(sent)
     }

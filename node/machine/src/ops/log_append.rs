@@ -10,7 +10,7 @@ use crate::command::{Append, Mark, Marker, OnFull, Sequence};
 use crate::error::{Done, Stop};
 use crate::limits::{
     APPEND_INDEXED_MESSAGES_MAX, APPENDER_BATCHES, APPENDER_BYTES, APPENDER_TTL_MS, APPENDERS_RESERVE_BYTES,
-    PUBLISH_MESSAGES_MAX,
+    PUBLISH_MESSAGES_MAX, TOMBSTONES_RESERVE_BYTES,
 };
 use crate::log::{self, Appending, compact};
 use crate::message::KEYED;
@@ -27,6 +27,21 @@ const SEQUENCE_MASK: u32 = i32::MAX as u32;
 
 pub(crate) fn append<S: Store>(tx: &mut Tx<'_, S>, command: &Append) -> Done {
     let id = lookup::queue(&tx.rows, &command.namespace, &command.queue)?;
+    tx.quota_allowance = if deletes_keys(tx, id, command)? { TOMBSTONES_RESERVE_BYTES } else { 0 };
+    let done = append_to(tx, id, command);
+    tx.quota_allowance = 0;
+    done
+}
+
+/// Whether the batch has only tombstones for a compacted log, which is how such a log shrinks.
+fn deletes_keys<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, command: &Append) -> Result<bool, StoreError> {
+    if tx.version < JOINS || tx.queue(id)?.log.is_none_or(|log| log.compaction.is_none()) {
+        return Ok(false);
+    }
+    Ok(Messages::new(&command.lengths, &command.messages, 0, 0).are_tombstones())
+}
+
+fn append_to<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, command: &Append) -> Done {
     let Some(sequence) = command.sequence else { return Ok(stored(store(tx, id, command, 0)?)) };
     let producer = (sequence.producer, sequence.owner);
     let mut row = load(tx, id, producer)?;
@@ -38,7 +53,8 @@ pub(crate) fn append<S: Store>(tx: &mut Tx<'_, S>, command: &Append) -> Done {
         return Ok(Reply::Appended(answer));
     }
     if row.due_ms == 0 && tx.version >= JOINS {
-        quotas::check_bytes(tx.namespace(id.namespace)?, APPENDER_BYTES)?;
+        let allowance = tx.quota_allowance;
+        quotas::check_bytes_beyond(tx.namespace(id.namespace)?, APPENDER_BYTES, allowance)?;
     }
     if row.is_open && row.transaction == 0 {
         row.transaction = tx.next_position(id)?;

@@ -10,7 +10,7 @@ use crate::command::Parcel;
 use crate::compression::{self, Head};
 use crate::error::Stop;
 use crate::limits::LONG_ROW_BYTES;
-use crate::message::{Message, PRIORITISED, attributes};
+use crate::message::{Message, PRIORITISED, RecordFields, attributes};
 use crate::reply::Refusal;
 use crate::store::{Store, StoreError};
 use crate::tables::QueueId;
@@ -136,6 +136,11 @@ impl<'a> Messages<'a> {
     /// was not admitted, and is empty.
     pub(super) fn heads(&self) -> impl Iterator<Item = Message> {
         self.encoded_heads().map(|head| Message::decode(head.fields).unwrap_or_default())
+    }
+
+    /// Whether each is a record with a null value.
+    pub(super) fn are_tombstones(&self) -> bool {
+        self.encoded_heads().all(|head| RecordFields::of(head.fields).has_null_body)
     }
 
     fn encoded_heads(&self) -> impl Iterator<Item = Head> {

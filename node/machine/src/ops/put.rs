@@ -15,7 +15,7 @@ use crate::store::{Read, Store, StoreError};
 use crate::tables::row::{self, Namespace, Value};
 use crate::tables::{Key, key};
 use crate::tx::Tx;
-use crate::versions::{BATCHED, OUTBOXES};
+use crate::versions::{BATCHED, JOINS, OUTBOXES};
 use crate::{joins, quotas};
 
 /// The version of a key; 0 if it is absent.
@@ -76,7 +76,9 @@ pub(super) fn write<S: Store>(
             Writer::Node(_) => check_reserve(tx.namespace(namespace)?, &counts)?,
             Writer::Client | Writer::Join { needs_quota: true } => {
                 check_growth(tx.namespace(namespace)?, &counts)?;
-                let before = old.as_ref().map_or(0, |old| size(&old.value));
+                // An open fan-in may exceed the quota when it ends, so it needs quota like a new key.
+                let reopens = |old: &&Value| tx.version >= JOINS && joins::reopens(put, &old.value);
+                let before = old.as_ref().filter(|old| !reopens(old)).map_or(0, |old| size(&old.value));
                 quotas::check_bytes(tx.namespace(namespace)?, size(&put.value).saturating_sub(before))?;
             }
         }

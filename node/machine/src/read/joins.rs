@@ -1,6 +1,6 @@
 //! Reads the records of fan-ins and events: where they are, whether a step fits, and which are stalled.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use quorate_terms::partitions;
 
 use super::error::ReadError;
 use super::explain::Obstacle;
-use super::transit::{check_target, outboxes};
+use super::transit::{Outbound, check_target, outboxes, outboxes_in};
 use crate::command::{Cargo, Join, JoinKind};
 use crate::joins::{self, Found, Record};
 use crate::limits::{PENDING_COPIES_MAX, TRANSIT_BYTES_MAX};
@@ -28,29 +28,39 @@ const FAN_INS_LISTED: usize = 20;
 /// The steps for one blocked target fill at most about one part in this many of an outbox.
 const BACKLOG_SHARE: u64 = 8;
 
-/// The lowest of this shard's partitions of a namespace that has a record under the key.
-pub fn join_home(store: &impl Read, namespace: &str, key: &str) -> Result<Option<u32>, ReadError> {
+/// The numbers and ids of a namespace's partitions in this shard.
+fn own_partitions(store: &impl Read, namespace: &str) -> Result<BTreeMap<u32, u32>, ReadError> {
     let plain = Name::or_default("namespace", partitions::split(namespace).0)?;
-    let key = KvKey::of(key)?;
-    let has_record = |id| Ok::<_, StoreError>(!matches!(joins::read(store, id, key)?, Found::Nothing));
-    if let Some(id) = lookup::find_namespace(store, plain)?
-        && has_record(id)?
-    {
-        return Ok(Some(0));
-    }
-    let Some(all) = key::namespace_name(plain).then("@") else { return Ok(None) };
+    let mut found = BTreeMap::from_iter(lookup::find_namespace(store, plain)?.map(|id| (0, id)));
+    let Some(all) = key::namespace_name(plain).then("@") else { return Ok(found) };
     let mut from = all.clone();
-    let mut homes = Vec::new();
     while let Some((place, _)) = store.first(&from, &all.end())? {
         let name = Key::read(&place)?;
-        if let Some(id) = row::get_u32(store, &name)?
-            && has_record(id)?
-        {
-            homes.extend(partitions::split(&String::from_utf8_lossy(&place[1..])).1);
-        }
+        let number = partitions::split(&String::from_utf8_lossy(&place[1..])).1;
+        found.extend(number.zip(row::get_u32(store, &name)?));
         from = name.next();
     }
-    Ok(homes.into_iter().min())
+    Ok(found)
+}
+
+/// The lowest of this shard's partitions of a namespace that has a record under the key.
+pub fn join_home(store: &impl Read, namespace: &str, key: &str) -> Result<Option<u32>, ReadError> {
+    let key = KvKey::of(key)?;
+    for (number, id) in own_partitions(store, namespace)? {
+        if !matches!(joins::read(store, id, key)?, Found::Nothing) {
+            return Ok(Some(number));
+        }
+    }
+    Ok(None)
+}
+
+/// The outboxes in which this shard's partitions of a namespace relay steps.
+pub fn step_outboxes(store: &impl Read, namespace: &str) -> Result<Vec<Outbound>, ReadError> {
+    let mut found = Vec::new();
+    for id in own_partitions(store, namespace)?.into_values() {
+        found.extend(outboxes_in(store, &key::unqueued_transits(id, Cargo::Joins))?);
+    }
+    Ok(found)
 }
 
 /// Refuses a step that this partition would refuse if the step's transaction ran here. A full queue is no
@@ -78,10 +88,9 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
     let publishes = match (join.kind(), record.as_ref()) {
         (JoinKind::Signal, _) => false,
         // Another child may be in transit, and make this one the last.
-        (JoinKind::Child, _) if lookup::whole_queue(store, namespace, &join.queue).is_ok() => true,
-        (JoinKind::Child, None) => join.of == 1,
-        (JoinKind::Child, Some(record)) => {
-            record.open_children().is_some_and(|it| it.missing() == [join.index])
+        (JoinKind::Child, record) => {
+            record.is_none_or(|it| it.open_children().is_some())
+                || lookup::whole_queue(store, namespace, &join.queue).is_ok()
         }
         (JoinKind::Timeout | JoinKind::Wait, _) => true,
     };

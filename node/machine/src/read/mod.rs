@@ -42,7 +42,7 @@ pub use explain::{Obstacle, explain};
 pub use held::{Held, held, holder};
 pub use joins::{
     Earlier, awaits_step, check_join, has_partitioned_queues, is_crowded_with_joins, join_home, joins_ahead,
-    last_of_name, may_have_old_joins,
+    last_of_name, may_have_old_joins, step_outboxes,
 };
 pub(crate) use kv::disposable_keys;
 pub use kv::{KvEntry, kept_keys, kv, kv_keys};

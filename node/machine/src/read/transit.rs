@@ -50,8 +50,13 @@ pub struct Waiting {
 /// The outboxes of one partition, or of the whole shard.
 pub fn outboxes(store: &impl Read, namespace: Option<&str>) -> Result<Vec<Outbound>, ReadError> {
     let id = namespace.map(|name| lookup::namespace(store, name)).transpose()?;
-    let all = id.map_or_else(|| key::all(Table::Transit), key::transits);
-    let (mut from, mut found) = (all.clone(), Vec::new());
+    outboxes_in(store, &id.map_or_else(|| key::all(Table::Transit), key::transits))
+}
+
+/// The outboxes whose keys have this prefix.
+pub(super) fn outboxes_in(store: &impl Read, all: &Key) -> Result<Vec<Outbound>, ReadError> {
+    let mut from = all.clone();
+    let mut found = Vec::new();
     while let Some((place, value)) = store.first(&from, &all.end())? {
         let row: Transit = row::decode(&place, value)?;
         let (key, cargo) = (Bytes::copy_from_slice(&place), row.cargo());

@@ -7,10 +7,11 @@ use super::scan::end_tail;
 use crate::command::{OnFull, QueueSettings};
 use crate::error::Stop;
 use crate::joins::Joining;
+use crate::limits::JOINS_RESERVE_BYTES;
 use crate::reply::Refusal;
 use crate::store::{Store, StoreError};
 use crate::tables::row::{Namespace, Queue, Sub};
-use crate::tables::{QueueId, SubId};
+use crate::tables::{QueueId, SubId, chunk};
 use crate::transit::Placing;
 use crate::tx::Tx;
 use crate::work::Kind;
@@ -29,13 +30,13 @@ pub(crate) fn check_room<S: Store>(
     if !is_copy && !lengths.is_empty() {
         outbox::check_pressure(tx.queue(queue)?)?;
     }
-    let more = if tx.joining >= Joining::Exempt { 0 } else { more };
+    let is_exempt = tx.joining >= Joining::Exempt && !(is_copy && exceeds_joins_reserve(tx, queue)?);
+    let more = if is_exempt { 0 } else { more };
     let mut counts: Namespace = *tx.namespace(queue.namespace)?;
     if is_copy {
         counts.pinned_bytes = 0;
-        counts.bytes = counts.bytes.saturating_sub(tx.copy_allowance);
     }
-    quotas::check_bytes(&counts, more)?;
+    quotas::check_bytes_beyond(&counts, more, tx.quota_allowance)?;
     if lengths.is_empty() || !is_limited(tx, queue)? || is_excepted(tx, queue, lengths)? {
         return Ok(());
     }
@@ -48,6 +49,19 @@ pub(crate) fn check_room<S: Store>(
         Some(refusal) => Err(refusal.into()),
         None => Ok(()),
     }
+}
+
+/// New names are checked against the quota of partition 0, so nothing else would limit their messages here.
+/// Only the queue's own size counts: its consumers can then make space, whatever else is stored.
+fn exceeds_joins_reserve<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, StoreError> {
+    let namespace = tx.namespace(queue.namespace)?;
+    let quota = namespace.quotas().bytes;
+    let bytes_max = quota.saturating_add(JOINS_RESERVE_BYTES);
+    if quota == 0 || namespace.stored_bytes() <= bytes_max {
+        return Ok(false);
+    }
+    let Some(oldest) = chunk::from(&tx.rows, queue, 0)? else { return Ok(false) };
+    Ok(tx.queue(queue)?.bytes_published.saturating_sub(oldest.bytes_up_to(oldest.first)) > bytes_max)
 }
 
 /// Whether these are one relayed message that alone exceeds the queue's byte limit. Its publisher can no

@@ -3,6 +3,7 @@
 use kafka_protocol::ResponseError as Code;
 use quorate_machine::command::{Append, Sequence};
 use quorate_machine::limits::{APPEND_MESSAGES_MAX, PUBLISH_BYTES_MAX};
+use quorate_machine::message::EMPTY_MESSAGE;
 use quorate_terms::routing::AMQP_PROPERTIES_HEADER;
 
 use super::compression::decompress;
@@ -60,6 +61,9 @@ pub fn batch(bytes: &[u8], keeps_times: bool, budget: &mut usize) -> Result<Batc
         let converted =
             record.and_then(|it| convert(Reader(it), (&head, nth), keeps_times, &mut batch, &mut out));
         converted.ok_or_else(|| invalid(format!("record {nth} is malformed")))??;
+        if out.len() == before {
+            out.extend_from_slice(EMPTY_MESSAGE);
+        }
         batch.append.lengths.push((out.len() - before) as u32);
         if out.len() > PUBLISH_BYTES_MAX {
             return Err(Fault::new(Code::MessageTooLarge, "the records exceed 16 MiB when stored"));

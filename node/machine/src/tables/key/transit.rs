@@ -12,6 +12,11 @@ pub(crate) fn transits(namespace: u32) -> Key {
     Key::table(Table::Transit).u32(namespace)
 }
 
+/// Every [`transit`] of a namespace with this cargo that belongs to no queue of its own.
+pub(crate) fn unqueued_transits(namespace: u32, cargo: Cargo) -> Key {
+    transits(namespace).u64(0).u8(cargo as u8)
+}
+
 pub(crate) fn transit(namespace: u32, of: &Transit) -> Key {
     let name = XxHash3_128::oneshot(of.queue.as_bytes());
     transits(namespace).u64(of.queue_id).u8(of.cargo as u8).u128(name).u32(of.target)

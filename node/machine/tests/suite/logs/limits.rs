@@ -5,7 +5,7 @@ use quorate_machine::command::{
 };
 use quorate_machine::limits::{
     APPEND_INDEXED_MESSAGES_MAX, APPENDER_BYTES, APPENDER_TTL_MS, APPENDERS_RESERVE_BYTES, KV_RESERVE_BYTES,
-    RETAIN_RECHECK_MS, SPARED_NEAR_QUOTA_MS,
+    RETAIN_RECHECK_MS, SPARED_NEAR_QUOTA_MS, TOMBSTONES_RESERVE_BYTES,
 };
 use quorate_machine::reply::Refusal;
 use quorate_machine::tables::Table;
@@ -173,13 +173,13 @@ fn retention_does_not_count_what_waits_for_the_compaction_lag() {
 }
 
 #[test]
-fn compaction_spares_little_once_half_of_the_quota_is_used() {
+fn compaction_spares_little_once_the_largest_batch_would_exceed_the_quota() {
     let configs = vec![LogConfig { name: "cleanup.policy".into(), value: "compact".into() }];
     let mut world = World::with_log(LogSettings { configs, ..compacted() });
     (0..3).for_each(|_| _ = world.append(&large("a"), None));
     world.pass(RETAIN_RECHECK_MS);
     assert_eq!(offsets(&world), [0, 1, 2]);
-    set_quota(&mut world, 3500);
+    set_quota(&mut world, 1 << 20);
     world.pass(RETAIN_RECHECK_MS);
     assert_eq!(offsets(&world), [2]);
 
@@ -328,4 +328,24 @@ fn large_record_that_version_6_has_only_marked_is_freed_by_the_upgrade() {
     world.ok(quorate_machine::command::RaiseVersion { to: quorate_machine::versions::JOINS });
     world.pass(0);
     assert!(bytes(&world) < 1000);
+}
+
+#[test]
+fn tombstones_shrink_a_compacted_log_at_the_quota_within_a_reserve() {
+    let mut world = World::with_log(compacted());
+    ["a", "b"].into_iter().for_each(|key| _ = world.append(&large(key), None));
+    set_quota(&mut world, 1500);
+    let is_refused = |world: &mut World, records: &[Record]| {
+        let refusal = world.one(append(records, None).into()).err();
+        refusal == Some(Refusal::QuotaReached { what: "bytes", limit: 1500 })
+    };
+    assert!(is_refused(&mut world, &[("a".into(), None), record("b", "")]));
+    assert!(is_refused(
+        &mut world,
+        &vec![("k".repeat(1000), None); TOMBSTONES_RESERVE_BYTES as usize / 1000]
+    ));
+
+    world.append(&[("a".into(), None)], Some(Sequence { producer: 1, ..Sequence::default() }));
+    world.pass(LAG_MS);
+    assert!(!is_refused(&mut world, &[record("c", "fits")]));
 }

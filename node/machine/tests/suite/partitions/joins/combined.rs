@@ -2,7 +2,7 @@
 
 use quorate_machine::apply_within;
 use quorate_machine::command::Batch;
-use quorate_machine::limits::TIMERS_WITHDRAWN_MAX;
+use quorate_machine::limits::{JOINS_RESERVE_BYTES, TIMERS_WITHDRAWN_MAX};
 use quorate_machine::read::Earlier::{Removals, Signals, Steps};
 
 use super::*;
@@ -85,6 +85,63 @@ fn children_of_a_begun_fan_in_need_no_quota() {
         cluster.step(last, child(1, 2, "parts"));
         assert_eq!(cluster.ready("parts"), ["1 d -"]);
     }
+}
+
+#[test]
+fn new_names_cannot_fill_another_partition_beyond_its_reserve() {
+    const BODY_BYTES: u64 = 40_000;
+    let mut cluster = start();
+    let quotas = Some(Quotas { bytes: 1, ..Quotas::default() });
+    cluster.ok(1, PutNamespace { name: "default@1".into(), revision: 1, quotas });
+    let large = Message { body: vec![0; BODY_BYTES as usize].into(), ..message("", 1) };
+    let fitting = JOINS_RESERVE_BYTES / BODY_BYTES + 1;
+    for nth in 0..fitting + 2 {
+        let key = format!("fan-in/{nth}");
+        cluster.step(0, Join { key, message: large.encode_to_vec().into(), ..child(0, 1, "parts") });
+    }
+    assert_eq!(cluster.in_transit(), 2);
+
+    cluster.ok(1, Purge { namespace: bound(1), name: "parts".into() });
+    cluster.pass_time(1);
+    assert_eq!(cluster.in_transit(), 0);
+    assert_eq!(cluster.ready("parts").len(), 2);
+}
+
+#[test]
+fn client_needs_quota_to_reopen_a_fan_in() {
+    let mut cluster = start();
+    let record = |of| put(0, "fan-in/f", format!(r#"{{"fan_in":{{"of":{of},"remaining":1,"done":""}}}}"#));
+    cluster.ok(0, record(2));
+    let quotas = Some(Quotas { bytes: 1, ..Quotas::default() });
+    cluster.ok(0, PutNamespace { name: "default".into(), revision: 1, quotas });
+    cluster.ok(0, record(1));
+    assert_eq!(cluster.step(0, child(0, 1, "jobs")), Delivered);
+    assert_eq!(cluster.run(0, record(1)), Err(Refusal::QuotaReached { what: "bytes", limit: 1 }));
+}
+
+#[test]
+fn no_child_of_an_open_fan_in_is_relayed_for_a_missing_queue() {
+    let mut cluster = start();
+    let fits =
+        |cluster: &Cluster| read::check_join(cluster.store(0), &bound(0), &child(0, 3, "typo")).is_ok();
+    assert!(!fits(&cluster));
+    cluster.step(0, child(1, 3, "jobs"));
+    assert!(!fits(&cluster));
+    [0, 2].into_iter().for_each(|index| _ = cluster.step(0, child(index, 3, "jobs")));
+    assert!(fits(&cluster), "a duplicate publishes nothing");
+}
+
+#[test]
+fn search_for_steps_in_transit_leaves_out_other_outboxes() {
+    let mut cluster = start();
+    cluster.ok(1, transact(&bound(1), "parts", &assigned(2, "m")));
+    cluster.ok(1, steps(1, [child(0, 2, "parts")]));
+    let cargo = |namespace| {
+        let found = read::step_outboxes(cluster.store(1), namespace).expect("a valid name");
+        Vec::from_iter(found.into_iter().map(|outbox| outbox.cargo))
+    };
+    assert_eq!(cargo("default@0"), [Cargo::Joins]);
+    assert!(cargo("other").is_empty());
 }
 
 #[test]
