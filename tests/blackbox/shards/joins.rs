@@ -5,7 +5,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use prost::Message as _;
 use quorate_client::{
-    Client, Job, Message, QueueSettings, Reason, StepOutcome, SubscriptionSettings, Transaction,
+    Client, Job, Message, QueueSettings, Reason, StepOutcome, SubscriptionSettings, Transaction, partition_of,
 };
 use serde_json::json;
 use tokio::time::timeout;
@@ -99,6 +99,7 @@ async fn assert_held_up(transaction: Transaction) {
 #[test]
 fn steps_and_removals_keep_their_order_while_partition_0_is_down() {
     let mut cluster = with_fragile_partition(0);
+    run(&cluster, "queue create source --partitions 3").ok();
     let client = cluster.client(s(60)).in_namespace("shop");
     let then = client.queue::<u32>("then");
     let other = || client.partition(2).transaction();
@@ -110,14 +111,34 @@ fn steps_and_removals_keep_their_order_while_partition_0_is_down() {
         [3, 4].into_iter().for_each(|index| cluster.kill(index));
         let steps =
             client.with_timeout(s(15)).partition(1).transaction().signal("paid", &1).delete("event/freed");
+        let steps = steps.fan_in("open", (0, 2), &then, Message::new(8).key("k"));
         assert_eq!(steps.commit().await.expect_err("no arrival").reason(), Some(&Reason::InTransit));
         assert_held_up(other().delete("event/paid")).await;
         assert_held_up(other().cancel_if_delayed("then", "event/paid")).await;
         assert_held_up(other().signal("freed", &1)).await;
         assert_held_up(other().signal("paid", &2)).await;
+        let later = client.partition(1).transaction().ack_lease("source", "", 1, 1);
+        assert_held_up(later.publish(&then, Message::new(9).key("k"))).await;
     });
     cluster.restart(3);
     assert_eq!(runtime.block_on(continued(&client, 1)), [7]);
+}
+
+#[test]
+fn step_behind_a_fan_in_for_a_partition_that_is_down_is_held_up() {
+    let mut cluster = with_fragile_partition(2);
+    run(&cluster, "queue create source --partitions 3").ok();
+    let client = cluster.client(s(60)).in_namespace("shop");
+    let then = client.queue::<u32>("then");
+    let key = (0..).map(|n| format!("k{n}")).find(|key| partition_of(key.as_bytes(), 3) == 2).expect("a key");
+    let keyed = |value| Message::new(value).key(key.clone());
+    runtime().block_on(async {
+        [3, 4].into_iter().for_each(|index| cluster.kill(index));
+        let step = client.with_timeout(s(15)).partition(1).transaction().fan_in("f", (0, 1), &then, keyed(1));
+        assert_eq!(step.commit().await.expect_err("no arrival").reason(), Some(&Reason::InTransit));
+        let later = client.partition(1).transaction().ack_lease("source", "", 1, 1);
+        assert_held_up(later.publish(&then, keyed(2))).await;
+    });
 }
 
 #[test]

@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use quorate_machine::command::Cargo;
 use quorate_machine::read::{self, Outbound};
-use quorate_machine::reply::Refusal;
+use quorate_machine::reply::{Refusal, Span};
 use quorate_terms::partitions::bind;
 use tokio::time::{Instant, timeout};
 
 use super::probe;
 use super::send::RETRY_MIN;
+use crate::service::Service;
 use crate::service::error::CommandError;
 use crate::service::served::Served;
 use crate::service::transactions::Transaction;
@@ -54,9 +55,23 @@ impl Served {
         outboxes.iter().flat_map(each).flatten().collect()
     }
 
+    /// Whether a relayed step is blocked, or partition 0 has taken it and its message is late.
+    fn is_stuck(&self, step: Span) -> Result<bool, CommandError> {
+        let Some(outbox) = read::in_transit(&self.shard.state().read(), step)? else { return Ok(false) };
+        let is_taken = self.relays.taken.lock().get(&outbox).is_some_and(|end| step.last < *end);
+        Ok(is_taken || self.is_blocked(step)?)
+    }
+}
+
+impl Service {
     /// Waits for the relayed steps that a transaction's messages would overtake. If they take long, the
     /// client has to send it again.
-    pub(super) async fn await_joins(&self, namespace: &str, all: &Transaction) -> Result<(), CommandError> {
+    pub(super) async fn await_joins(
+        &self,
+        served: &Served,
+        namespace: &str,
+        all: &Transaction,
+    ) -> Result<(), CommandError> {
         // An unknown namespace is refused later.
         let ahead = {
             // The earlier message may be waiting for the place that this step frees.
@@ -65,13 +80,18 @@ impl Served {
                 all.publish.iter().filter(|(queue, _)| !is_settled(queue)).flat_map(|(queue, messages)| {
                     messages.iter().map(|encoded| (queue.as_str(), probe::decode(encoded).key))
                 });
-            read::joins_ahead(&self.shard.state().read(), namespace, keys).unwrap_or_default()
+            read::joins_ahead(&served.shard.state().read(), namespace, keys).unwrap_or_default()
         };
         let deadline = Instant::now() + JOIN_WAIT;
         for span in ahead {
-            if self.arrived(span, deadline.saturating_duration_since(Instant::now())).await.is_err() {
-                return probe::unless_committed(&self.shard, all, Refusal::Postponed.into()).await;
+            if served.arrived(span, deadline.saturating_duration_since(Instant::now())).await.is_ok() {
+                continue;
             }
+            // In an outage, a worker sets the message aside and goes on with other keys.
+            let down = if served.is_stuck(span)? { self.find_down(served, namespace).await } else { None };
+            let held_up = |shard| Refusal::StepsHeldUp { name: namespace.into(), shard };
+            let refusal = down.map_or(Refusal::Postponed, held_up);
+            return probe::unless_committed(&served.shard, all, refusal.into()).await;
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_machine::command::{Cargo, Join, JoinKind};
+use quorate_machine::command::{Join, JoinKind};
 use quorate_machine::read::{self, Earlier, Outbound, ReadError};
 use quorate_machine::reply::Refusal;
 use quorate_machine::versions::JOINS;
@@ -110,12 +110,26 @@ impl Service {
             return Ok(());
         }
         let first = self.0.directory.catalogue().shard_of(&bind(namespace, 0));
+        Ok(judge(question, first, &self.ask_each_shard(served, namespace, question).await)?)
+    }
+
+    /// One of the namespace's shards that is down, if any is.
+    pub(super) async fn find_down(&self, served: &Served, namespace: &str) -> Option<ShardId> {
+        let answers = self.ask_each_shard(served, namespace, &question(EVENT_PREFIX)).await;
+        answers.into_iter().find_map(|(id, answer)| (answer == Err(Silence::Down)).then_some(id))
+    }
+
+    async fn ask_each_shard(
+        &self,
+        served: &Served,
+        namespace: &str,
+        question: &Join,
+    ) -> BTreeMap<ShardId, Result<u64, Silence>> {
         let mut shards = self.other_shards(namespace);
-        shards.insert(first, 0);
+        shards.insert(self.0.directory.catalogue().shard_of(&bind(namespace, 0)), 0);
         let answers =
             join_all(shards.values().map(|at| self.ask_about(served, namespace, *at, question))).await;
-        let answers = shards.into_keys().zip(answers).map(|(id, answer)| (id, answer.map(|it| it.next)));
-        Ok(judge(question, first, &answers.collect())?)
+        shards.into_keys().zip(answers).map(|(id, answer)| (id, answer.map(|it| it.next))).collect()
     }
 }
 
@@ -153,10 +167,8 @@ pub(super) async fn answer(
     namespace: &str,
     question: &Join,
 ) -> Result<RelayResponse, CommandError> {
-    let mut outboxes = served.shard.read(|state| read::outboxes(state, None)).await?.0?;
-    outboxes.retain(|it| {
-        it.cargo == Cargo::Joins && it.namespace == split(namespace).0 && it.source != question.home
-    });
+    let mut outboxes = served.shard.read(|state| read::step_outboxes(state, namespace)).await?.0?;
+    outboxes.retain(|it| it.source != question.home);
     let deadline = Instant::now() + ARRIVAL_WAIT;
     for outbox in &outboxes {
         let mut end = u64::MAX;
