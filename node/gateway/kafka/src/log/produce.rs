@@ -30,6 +30,8 @@ use crate::wire::{self, message_sets, topic_name};
 
 /// Clients that send an older version may give up on that error, like kafka-python 2.0.
 const RETRIES_STORAGE_ERRORS: i16 = 8;
+/// Decompression cannot yield, and its time also grows with its input. A larger batch gets a thread.
+const INLINE_BYTES_MAX: usize = 256 << 10;
 
 /// The first offset, the time if the topic uses the broker's, and the start of the log.
 type Stored = Result<(i64, i64, i64), Fault>;
@@ -163,12 +165,24 @@ impl Start<'_> {
             return wire::decode::batch(bytes, keeps_times, &mut self.budget);
         }
         // A few bytes can cost much time, so a namespace gets only its share of the threads.
-        let _thread = self.caller.gateway.threads.share(context.owner()).acquire(1).await;
-        let converted = is_old.then(|| message_sets::to_batch(bytes, &mut self.budget)).transpose();
-        let batch = converted.and_then(|it| {
-            wire::decode::batch(it.as_deref().unwrap_or(bytes), keeps_times, &mut self.budget)
-        });
-        tokio::task::yield_now().await;
+        let thread = self.caller.gateway.threads.share(context.owner()).acquire(1).await;
+        let mut budget = self.budget;
+        let mut unpack = move |bytes: &[u8]| {
+            let converted = is_old.then(|| message_sets::to_batch(bytes, &mut budget)).transpose();
+            let batch = converted
+                .and_then(|it| wire::decode::batch(it.as_deref().unwrap_or(bytes), keeps_times, &mut budget));
+            (batch, budget)
+        };
+        let (batch, left) = if bytes.len() <= INLINE_BYTES_MAX {
+            let done = unpack(bytes);
+            tokio::task::yield_now().await;
+            done
+        } else {
+            let bytes = bytes.to_vec();
+            let work = self.caller.service().run_blocking(move || (unpack(&bytes), thread));
+            work.await.ok_or(Code::NotEnoughReplicas)?.0
+        };
+        self.budget = left;
         batch
     }
 

@@ -13,6 +13,8 @@ use crate::limits::BATCH_BYTES_MAX;
 
 /// A message's offset, length and checksum come before its format. A record batch has it there too.
 const FORMAT_AT: usize = 16;
+/// The cost of each compressed message but a set's first. Its decoder may clear 4 MiB for one byte.
+const FURTHER_FRAME_BYTES: usize = 1 << 20;
 
 /// Whether these records have one of the two formats.
 pub fn is_one(records: &[u8]) -> bool {
@@ -52,7 +54,8 @@ impl Conversion {
                 self.writer.write(self.count as u64, record.time_ms.unwrap_or(-1), 0, &record);
                 self.count += 1;
             } else {
-                let left = std::mem::take(&mut self.left);
+                let setup = if self.count == 0 { 0 } else { FURTHER_FRAME_BYTES };
+                let left = std::mem::take(&mut self.left).checked_sub(setup).ok_or(Code::MessageTooLarge)?;
                 let inner = decompress(codec, record.value.unwrap_or_default(), left)?;
                 self.left = left - inner.len();
                 self.add(&inner, true)?;

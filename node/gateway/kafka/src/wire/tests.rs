@@ -147,3 +147,18 @@ fn record_batch_writer_preserves_offset_gaps() {
         batches.iter().map(|batch| Vec::from_iter(batch.records.iter().map(|it| (it.offset, it.control))));
     assert!(found.eq([vec![(3, false), (5, false)], vec![(1 << 40, false)], vec![((1 << 40) + 9, true)]]));
 }
+
+#[test]
+fn each_further_compressed_message_of_a_set_costs_budget() {
+    let message = |codec: u8, value: &[u8]| {
+        let body = [&[0, codec][..], &[0xff; 4], &(value.len() as u32).to_be_bytes(), value].concat();
+        let length = body.len() as u32 + 4;
+        [&[0; 8][..], &length.to_be_bytes(), &crc_fast::crc32_iso_hdlc(&body).to_be_bytes(), &body].concat()
+    };
+    let [_, _, _, (codec, lz4), _] = compressed(&message(0, b"x"));
+    let convert = |count| {
+        let set = message(codec, &lz4).repeat(count);
+        super::message_sets::to_batch(&set, &mut { DECOMPRESSED_BYTES_MAX }).err().map(|fault| fault.code)
+    };
+    assert_eq!([convert(10), convert(100)], [None, Some(Code::MessageTooLarge)]);
+}
