@@ -11,7 +11,7 @@ from conformance.harness.common import b64, until
 from harness.broker import output
 
 from .tenants import join_share, keyed
-from .wire import Code, Link, batch, settled
+from .wire import Code, Link, Transaction, batch, batches, settled
 
 SALT = b"sixteen bytes..."
 SALTED = hashlib.pbkdf2_hmac("sha256", b"secret", SALT, 4096)
@@ -52,6 +52,31 @@ def test_idle_connections_close_with_their_credentials(tenant, revoked):
             link.read(1)
     until("a free connection", logs_in)
     assert tenant.link.metadata().brokers
+
+
+def test_an_offset_without_a_grant_on_its_topic_is_an_error(tenant):
+    tenant.create("t")
+    assert settled(lambda: tenant.link.commit("g", "t", 3)) == Code.NONE
+    link = tenant.connect(tenant.user(("consume", "key", "kafka/group/*")))
+    assert link.committed("g", "t") == (Code.TOPIC_AUTHORIZATION_FAILED, -1)
+
+
+def test_a_transaction_is_described_without_topics_that_lack_a_grant(tenant):
+    tenant.create("t")
+    Transaction(tenant.link, "id", "t").begin()
+    stranger = tenant.connect(tenant.user(("peek", "key", "kafka/transaction/*")))
+    for link, topics in ((tenant.link, ["t"]), (stranger, [])):
+        [state] = link.call("DescribeTransactions", 0, transactional_ids=["id"]).transaction_states
+        assert (state.error_code, [it.topic for it in state.topics]) == (Code.NONE, topics)
+
+
+def test_a_tombstone_stays_one_when_a_false_user_id_is_removed(tenant):
+    tenant.create("t")
+    link = tenant.connect(tenant.user(("publish", "queue", "t")))
+    data = keyed([(b"key", None)], [("amqp-properties", b"\x00\x10\x04root")])
+    assert link.produce("t", data)[0] == Code.NONE
+    [[record]] = batches(tenant.link.fetch("t"))
+    assert (record.key, record.value, record.headers) == (b"key", None, [("amqp-properties", b"\0\0")])
 
 
 def test_explain_shows_keys_only_to_those_who_may_read_messages(tenant):

@@ -3,11 +3,14 @@
 import os
 import select
 import socket
+import struct
 import time
+import zlib
 
 import pika
 import pytest
 from conformance.harness.common import until
+from kafka.record.util import calc_crc32c
 
 from .clients import numbers
 from .secured import PASSWORD
@@ -129,6 +132,37 @@ def test_a_long_aborted_gap_is_passed_behind_a_busy_partition(tenant):
         offsets |= {one.topic: it.last_offset + 1 for one in answers for it in batches(one.partitions[0])}
         got += records(answers[1].partitions[0])
     assert got == [(gap, b"wanted")]
+
+
+def test_empty_deflate_blocks_cost_no_more_than_records(alone):
+    def cost(data):
+        before = alone.cpu_seconds()
+        alone.write("t", data)
+        return alone.cpu_seconds() - before
+
+    alone.create("t")
+    plain = batch(b"x")
+    deflate = zlib.compressobj(wbits=31)
+    stream = deflate.compress(plain[61:]) + deflate.flush()
+    # After gzip's header. Five bytes are four empty blocks.
+    body = stream[:10] + b"\x02\x08\x20\x80\x00" * 60_000 + stream[10:]
+    checked = b"\0\1" + plain[23:61] + body
+    padded = struct.pack(">qiibI", 0, len(checked) + 9, 0, 2, calc_crc32c(checked)) + checked
+    assert cost(padded) < 10 * cost(batch(*numbers(60_000), codec=1))
+    assert records(alone.link.fetch("t"))[0] == (0, b"x")
+
+
+def test_a_share_group_records_many_new_subscriptions_with_few_writes(tenant):
+    def version():
+        return int(tenant.http("PUT", "kv/clock", {})["version"])
+
+    names = [f"t{nth}" for nth in range(20)]
+    for name in names:
+        tenant.create(name)
+    before = version()
+    fields = {"group_id": "g", "member_id": "m", "subscribed_topic_names": names}
+    assert settled(lambda: tenant.link.call("ShareGroupHeartbeat", 1, **fields).error_code) == Code.NONE
+    assert version() - before < len(names) / 2
 
 
 def test_a_costly_pattern_is_matched_once(alone):

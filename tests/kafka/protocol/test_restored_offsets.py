@@ -54,9 +54,9 @@ def test_a_group_that_resets_to_the_end_skips_no_new_record(start, tmp_path):
     with Link(cluster.bootstrap) as link:
         assert settled(lambda: join_share(link, "workers", "unread")) == Code.NONE
     assert json.loads(cluster.cli("stat", "unread", "--sub=workers", "-o", "json"))["length"] == 1
-    # New commits are returned as they are.
-    commit(cluster, ("emptied", 0, 1))
-    assert committed(cluster, ("emptied", 0)) == [1]
+    # New commits are returned as they are, and the group still counts as an earlier reader.
+    commit(cluster, ("emptied", 0, 1), ("partly", 0, 0))
+    assert committed(cluster, ("emptied", 0), ("partly", 1)) == [1, 0]
 
 
 def test_a_restored_commit_does_not_apply_to_a_later_topic_of_the_same_name(start, tmp_path):

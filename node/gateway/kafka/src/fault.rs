@@ -18,11 +18,13 @@ pub struct Fault {
     pub message: String,
     /// The records of a batch that caused it, if not all did.
     pub records: Vec<i32>,
+    /// The unknown topic is a whole namespace.
+    pub lacks_namespace: bool,
 }
 
 impl Fault {
     pub(crate) fn new(code: Code, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), records: Vec::new() }
+        Self { code, message: message.into(), records: Vec::new(), lacks_namespace: false }
     }
 
     /// Whether nothing was done because this node cannot serve the request now.
@@ -42,18 +44,12 @@ impl Fault {
             Code::RequestTimedOut | Code::KafkaStorageError | Code::NotEnoughReplicas => {
                 Code::CoordinatorNotAvailable
             }
+            // Clients then wait for the namespace, and do not exit.
+            Code::UnknownTopicOrPartition if self.lacks_namespace => Code::CoordinatorNotAvailable,
             Code::InvalidUpdateVersion => Code::CoordinatorLoadInProgress,
             other => other,
         };
         Self { code, ..self }
-    }
-
-    /// For a failed admission at a coordinator. Clients then wait for a missing namespace, and do not exit.
-    pub(crate) fn of_admission(self) -> Self {
-        match self.code {
-            Code::UnknownTopicOrPartition => Self { code: Code::CoordinatorNotAvailable, ..self },
-            _ => self,
-        }
     }
 
     /// As clients expect it from an administrative request.
@@ -103,7 +99,8 @@ impl Fault {
             _ => Code::InvalidRequest,
         };
         // It may quote a name, which a response could repeat for each partition.
-        Self::new(code, &told.message[..told.message.floor_char_boundary(MESSAGE_BYTES_MAX)])
+        let message = &told.message[..told.message.floor_char_boundary(MESSAGE_BYTES_MAX)];
+        Self { lacks_namespace: told.reason == Reason::UnknownNamespace, ..Self::new(code, message) }
     }
 }
 

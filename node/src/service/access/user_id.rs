@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::Permission;
-use quorate_machine::message::Message;
+use quorate_machine::message::{Message, RecordFields};
 use quorate_terms::routing::AMQP_PROPERTIES_HEADER;
 
 use super::{Need, Principal, Subject};
@@ -45,7 +45,8 @@ impl Principal {
                 for one in &mut message.headers {
                     one.value = cleaned(one.name.as_bytes(), &one.value).unwrap_or_else(|| one.value.clone());
                 }
-                *encoded = message.encode_to_vec().into();
+                let record = RecordFields { key: Bytes::new(), ..RecordFields::of(encoded.clone()) };
+                *encoded = [message.encode_to_vec(), record.encode_to_vec()].concat().into();
             }
         }
     }

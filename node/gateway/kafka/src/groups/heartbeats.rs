@@ -8,6 +8,8 @@ use kafka_protocol::messages::{
     ShareGroupHeartbeatResponse, TopicName, consumer_group_heartbeat_response as of_consumer,
     share_group_heartbeat_response as of_share,
 };
+use quorate_machine::command::LogConfig;
+use quorate_node::service::Context;
 use uuid::Uuid;
 
 use super::assign::ASSIGNORS;
@@ -22,6 +24,8 @@ use crate::{share, wire::text};
 const LEAVES: i32 = -1;
 /// A static member that will be back.
 const PAUSES: i32 = -2;
+/// The new subscriptions that one write of a share group records. Each write has the whole group.
+const SUBSCRIBED_AT_ONCE: usize = 64;
 
 /// A heartbeat. What is absent has not changed.
 #[derive(Default)]
@@ -123,7 +127,7 @@ async fn heartbeat(caller: &Caller, name: &str, kind: Kind, beat: Beat) -> Resul
     if beat.assignor.as_ref().is_some_and(|it| !ASSIGNORS.contains(&it.as_str())) {
         return Err(Fault::new(Code::UnsupportedAssignor, "the assignors are uniform and range"));
     }
-    let (service, context) = (caller.service(), admit(caller, USE, name).await?);
+    let context = admit(caller, USE, name).await?;
     let in_use = || Fault::new(Code::GroupIdNotFound, "the group is in use with another protocol");
     // Matching may take long, so the group is not locked meanwhile.
     let find = |live: &mut Live| if live.become_a(kind) { live.find_member(&beat) } else { Err(in_use()) };
@@ -144,27 +148,53 @@ async fn heartbeat(caller: &Caller, name: &str, kind: Kind, beat: Beat) -> Resul
     };
     let (answer, _) = with(&caller.gateway, &context, name, work).await?;
     let (topics, configs) = to_share.unwrap_or_default();
-    for topic in topics {
-        tokio::task::coop::consume_budget().await;
-        let is_new = match share::subscribe(service, &context, (name, &topic), &configs).await {
-            // It has just been deleted. The client would take this error as fatal.
-            Err(fault) if fault.code == Code::UnknownTopicOrPartition => false,
-            done => done?,
-        };
-        if is_new
-            && let Ok((_, identity)) = service.sub_identity(&context, &topic, &share::subscription(name))
-        {
-            let note = |live: &mut Live| {
-                live.group.created.insert(topic.clone(), Created { identity: identity.into() });
-                live.group.shared.retain(|known| *known != topic);
-                live.group.shared.push(topic);
-                live.store();
-                Ok(())
-            };
-            with(&caller.gateway, &context, name, note).await?;
-        }
+    for some in topics.chunks(SUBSCRIBED_AT_ONCE) {
+        subscribe(caller, &context, name, some, &configs).await?;
     }
     Ok(answer)
+}
+
+/// Creates a share group's missing subscriptions, and records them in the group with one write.
+async fn subscribe(
+    caller: &Caller,
+    context: &Context,
+    group: &str,
+    topics: &[String],
+    configs: &[LogConfig],
+) -> Result<(), Fault> {
+    let service = caller.service();
+    let mut created = Vec::new();
+    let mut done = Ok(());
+    for topic in topics {
+        tokio::task::coop::consume_budget().await;
+        match share::subscribe(service, context, (group, topic), configs).await {
+            Ok(true) => {
+                let found = service.sub_identity(context, topic, &share::subscription(group));
+                created.extend(found.map(|(_, identity)| (topic, Created { identity: identity.into() })));
+            }
+            Ok(false) => {}
+            // It has just been deleted. The client would take this error as fatal.
+            Err(fault) if fault.code == Code::UnknownTopicOrPartition => {}
+            Err(fault) => {
+                done = Err(fault);
+                break;
+            }
+        }
+    }
+    if created.is_empty() {
+        return done;
+    }
+    let note = |live: &mut Live| {
+        for (topic, created) in created {
+            live.group.created.insert(topic.clone(), created);
+            live.group.shared.retain(|known| known != topic);
+            live.group.shared.push(topic.clone());
+        }
+        live.store();
+        Ok(())
+    };
+    with(&caller.gateway, context, group, note).await?;
+    done
 }
 
 impl Live {

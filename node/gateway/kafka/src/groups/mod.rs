@@ -96,7 +96,7 @@ pub(crate) fn permit(context: &Context, any_of: &[Permission], name: &str) -> Re
 
 /// Admits a request for a group.
 async fn admit(caller: &Caller, any_of: &[Permission], name: &str) -> Result<Context, Fault> {
-    let context = caller.admit().await.map_err(Fault::of_admission)?;
+    let context = caller.admit().await?;
     caller.service().term(&context)?;
     permit(&context, any_of, name).map(|()| context)
 }

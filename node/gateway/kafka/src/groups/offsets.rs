@@ -55,6 +55,9 @@ pub(crate) struct Offset {
     /// See [`quorate_machine::read::LogInfo::origin`].
     origin: u64,
     pub(super) committed_at_ms: u64,
+    /// When the group first committed in this partition, if that was an earlier commit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    since_ms: Option<u64>,
     /// The version of the key under which it was first written; 0: its present one.
     pub(super) version: u64,
 }
@@ -73,6 +76,10 @@ impl Offset {
     pub(super) fn of(entry: &KvEntry) -> Option<Self> {
         let own: Self = serde_json::from_slice(&entry.value).ok()?;
         Some(Self { version: if own.version == 0 { entry.version } else { own.version }, ..own })
+    }
+
+    fn first_commit_ms(&self) -> u64 {
+        self.since_ms.unwrap_or(self.committed_at_ms)
     }
 
     /// Its key under a prefix.
@@ -183,7 +190,9 @@ pub(crate) async fn store(
         };
         valid.extend(checked.map(complete).map(|it| (it.key(""), it)));
     }
-    let (valid, mut attempts) = (Vec::from_iter(valid.into_values()), 0);
+    let mut valid = Vec::from_iter(valid.into_values());
+    keep_first_commits(service, &context, &mut valid).await?;
+    let mut attempts = 0;
     let prefix = transaction
         .as_ref()
         .map_or_else(|| committed(group), |(producer, _)| pending(group, Some(*producer)));
@@ -196,6 +205,20 @@ pub(crate) async fn store(
             done => return done.map(|()| codes),
         }
     }
+}
+
+/// After a loss, the time of a replaced commit tells whether the group was reading its topic before.
+async fn keep_first_commits(service: &Service, context: &Context, all: &mut [Offset]) -> Result<(), Fault> {
+    if !restored::has_recent_loss(service, context)? {
+        return Ok(());
+    }
+    for offset in all {
+        consume_budget().await;
+        let entry = service.ledger_entry(context, &offset.key(&committed(&offset.group)))?;
+        let replaced = entry.as_ref().and_then(Offset::of).filter(|it| it.origin == offset.origin);
+        offset.since_ms = replaced.map(|it| it.first_commit_ms());
+    }
+    Ok(())
 }
 
 /// Commits or discards the pending offsets of a transaction that is decided.
@@ -267,7 +290,7 @@ async fn find(
     wanted: Option<&[(&str, &[i32])]>,
     needs_stable: bool,
 ) -> Result<Found, Fault> {
-    let (service, context) = (caller.service(), caller.home().await.map_err(Fault::of_admission)?);
+    let (service, context) = (caller.service(), caller.home().await?);
     permit(&context, LOOK, group)?;
     let counts = Vec::from_iter(wanted.into_iter().flatten().map(|(topic, each)| (*topic, each.len())));
     caller.spend_on_partitions(counts).await?;
@@ -282,7 +305,7 @@ async fn find(
         caller.reserve(2 * (ITEM_BYTES + offset.topic.len() + offset.metadata.len()))?;
         if offset.is_current(service, &context)? {
             let time_ms = oldest.entry(offset.topic.clone()).or_insert(u64::MAX);
-            *time_ms = offset.committed_at_ms.min(*time_ms);
+            *time_ms = offset.first_commit_ms().min(*time_ms);
             known.insert((offset.topic.clone(), offset.partition), offset);
         }
     }
@@ -294,7 +317,12 @@ async fn find(
     };
     let mut found = Found::new();
     for key in keys {
-        let code = if unstable.contains(&key) { Code::UnstableOffsetCommit.code() } else { 0 };
+        // With "no offset" instead, a consumer that gets its grant later would skip to the end.
+        let code = match caller::permit_any(&context, &key.0) {
+            Err(_) => Code::TopicAuthorizationFailed.code(),
+            Ok(()) if unstable.contains(&key) => Code::UnstableOffsetCommit.code(),
+            Ok(()) => 0,
+        };
         let offset = known
             .remove(&key)
             .filter(|_| code == 0)

@@ -18,28 +18,30 @@ use crate::fault::Fault;
 const SKEW_MS: u64 = 3_600_000;
 const KNOWN_ENDS_MAX: usize = 4096;
 
-/// The last answer about each partition, by time of loss, namespace, topic and number. With it, a shard that
-/// goes down later does not stop a running group at its next rebalance.
+/// The last answer about each partition. With it, a shard that goes down later does not stop a running group
+/// at its next rebalance.
 #[derive(Default)]
-pub(super) struct KnownEnds(BTreeMap<(u64, String, (String, u32)), End>);
+pub(super) struct KnownEnds(BTreeMap<Question, End>);
+
+/// An answer holds only for one loss, and not for a later topic of the same name.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Question {
+    lost_at_ms: u64,
+    namespace: String,
+    place: (String, u32),
+    origin: u64,
+}
 
 impl KnownEnds {
     /// Remembers an answer, or without one returns the last.
-    fn update(
-        &mut self,
-        lost_at_ms: u64,
-        namespace: &str,
-        place: &(String, u32),
-        answer: Option<End>,
-    ) -> Option<&End> {
-        let key = (lost_at_ms, namespace.to_owned(), place.clone());
+    fn update(&mut self, question: Question, answer: Option<End>) -> Option<&End> {
         if let Some(end) = answer {
-            if self.0.len() == KNOWN_ENDS_MAX && !self.0.contains_key(&key) {
+            if self.0.len() == KNOWN_ENDS_MAX && !self.0.contains_key(&question) {
                 self.0.pop_first();
             }
-            self.0.insert(key.clone(), end);
+            self.0.insert(question.clone(), end);
         }
-        self.0.get(&key)
+        self.0.get(&question)
     }
 }
 
@@ -65,17 +67,19 @@ pub(super) async fn correct_all(
             if commit.offset < 0 && may_replace_lost_topic(service, context, &commit.topic)? {
                 commit.offset = 0;
             }
-            suspects.insert((commit.topic.clone(), partition), (commit, lost_at_ms));
+            suspects.insert((commit.topic.clone(), partition), (commit, lost_at_ms, first.origin));
         }
     }
     let wanted = suspects.keys().cloned().collect();
     let mut ends = cluster::ends(&caller.gateway, context.namespace(), wanted).await;
     let mut known = caller.gateway.groups.known_ends.lock();
-    for (place, (commit, lost_at_ms)) in suspects {
+    for (place, (commit, lost_at_ms, origin)) in suspects {
         let was_reading = |end: &End| {
             oldest.get(&place.0).is_some_and(|time_ms| *time_ms < end.created_at_ms.max(lost_at_ms))
         };
-        match known.update(lost_at_ms, context.namespace(), &place, ends.remove(&place)) {
+        let namespace = context.namespace().to_owned();
+        let question = Question { lost_at_ms, namespace, place: place.clone(), origin };
+        match known.update(question, ends.remove(&place)) {
             // It read the topic before the loss, or before this partition existed.
             Some(end) if commit.offset < 0 && was_reading(end) => commit.offset = end.start.cast_signed(),
             Some(end) => commit.offset = corrected(commit, end, lost_at_ms),
@@ -123,6 +127,11 @@ fn may_replace_lost_topic(service: &Service, context: &Context, topic: &str) -> 
     Ok(is_recent(service, context, lost_at_ms) && is_new(log.created_at_ms, log.may_replace_lost, lost_at_ms))
 }
 
+/// Whether commits may have been lost recently.
+pub(super) fn has_recent_loss(service: &Service, context: &Context) -> Result<bool, Fault> {
+    Ok(service.loss_time_ms(context, 0)?.is_some_and(|at_ms| is_recent(service, context, at_ms)))
+}
+
 fn is_recent(service: &Service, context: &Context, lost_at_ms: u64) -> bool {
     service.time_ms(context) < lost_at_ms + LOST_OFFSETS_MS
 }
@@ -142,15 +151,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn known_ends_are_bounded_and_apply_only_to_their_own_loss() {
+    fn known_ends_are_bounded_and_apply_only_to_their_own_loss_and_topic() {
         let mut known = KnownEnds::default();
-        let place = |partition: usize| ("t".to_owned(), partition as u32);
+        let about =
+            |partition: usize| Question { place: ("t".into(), partition as u32), ..Question::default() };
         for partition in 0..=KNOWN_ENDS_MAX {
-            known.update(1, "shop", &place(partition), Some(End::default()));
+            known.update(about(partition), Some(End::default()));
         }
         assert_eq!(known.0.len(), KNOWN_ENDS_MAX);
-        assert!(known.update(1, "shop", &place(1), None).is_some());
-        assert!(known.update(2, "shop", &place(1), None).is_none());
-        assert!(known.update(1, "other", &place(1), None).is_none());
+        assert!(known.update(about(1), None).is_some());
+        assert!(known.update(Question { lost_at_ms: 1, ..about(1) }, None).is_none());
+        assert!(known.update(Question { origin: 1, ..about(1) }, None).is_none());
+        assert!(known.update(Question { namespace: "other".into(), ..about(1) }, None).is_none());
     }
 }

@@ -40,7 +40,8 @@ pub(crate) async fn describe(
         let find = async {
             let context = caller.admit().await?;
             permit(&context, LOOK, &transactional_id)?;
-            let own = Transaction::read(&caller.gateway, context, &transactional_id).await?;
+            let mut own = Transaction::read(&caller.gateway, context.clone(), &transactional_id).await?;
+            own.state.partitions.retain(|it| permit_any(&context, &it.topic).is_ok());
             caller.reserve(own.state.partitions.len() * ITEM_BYTES)?;
             if own.exists() { Ok(own.state) } else { Err(Code::TransactionalIdNotFound.into()) }
         };

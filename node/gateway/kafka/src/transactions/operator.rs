@@ -11,6 +11,7 @@ use quorate_node::service::logs::OpenTransaction;
 use super::admin::LOOK;
 use super::requests::permit;
 use super::{KIND, Phase, State, Transaction};
+use crate::caller::permit_any;
 use crate::gateway::Shared;
 use crate::ledger;
 
@@ -30,6 +31,7 @@ pub(crate) async fn list(
             return;
         }
         let topics = state.partitions.chunk_by(|one, other| one.topic == other.topic);
+        let topics = topics.filter(|all| permit_any(&context, &all[0].topic).is_ok());
         let open = OpenTransaction {
             state: format!("{:?}", state.phase()),
             age_ms: now_ms.saturating_sub(state.started_at_ms),

@@ -48,7 +48,7 @@ fn told(caller: &Caller, fenced_from: i16) -> impl Fn(Fault) -> Fault {
 }
 
 async fn load(caller: &Caller, id: &str) -> Result<Transaction, Fault> {
-    let context = caller.admit().await.map_err(Fault::of_admission)?;
+    let context = caller.admit().await?;
     permit(&context, &[Permission::Publish], id)?;
     Transaction::load(&caller.gateway, context, id).await
 }
@@ -118,7 +118,7 @@ pub(crate) async fn init_producer_id(
         Some(id) => init(caller, id, &request).await.map_err(told(caller, 4)),
         None => {
             let allocate = async {
-                let context = caller.admit().await.map_err(Fault::of_admission)?;
+                let context = caller.admit().await?;
                 let permitted = context
                     .principal()
                     .permit(context.namespace(), Need::To(Permission::Publish, Subject::Some));
