@@ -164,7 +164,7 @@ fn of_fan_in(name: &str, done: u32, of: u32, missing: &[u32], until_ms: u64) -> 
         0 => "it has no timeout".into(),
         _ => format!("it times out at {}", rfc3339(until_ms)),
     };
-    let name = printable(name.as_bytes(), 200);
+    let name = printable(if name.is_empty() { "(name hidden)" } else { name }.as_bytes(), 200);
     format!("fan-in {name}: {done} of {of} done; missing: {}{more}; {end}", listed.join(", "))
 }
 

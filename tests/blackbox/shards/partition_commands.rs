@@ -328,6 +328,13 @@ fn offline_inspect_command_prints_what_a_data_shard_has_in_transit() {
     assert_eq!(Vec::from_iter(waiting.iter().map(|row| &row["body"])), ["first", "second"]);
     assert!(rows(&cluster, &format!("{inspect} --in-transit --queue other")).is_empty());
     run(&cluster, &format!("{inspect} --queue q")).fails(1, &["holds partition 1 of", "give --partition"]);
+
+    let file = cluster.dir().join("waiting.jsonl");
+    std::fs::write(&file, said(&cluster, &format!("{inspect} --in-transit --queue q"))).expect("a file");
+    cluster.restart(0);
+    run(&cluster, "queue create saved").ok();
+    run(&cluster, &format!("publish saved --file {} --format jsonl", file.display())).ok();
+    assert_eq!(said(&cluster, "receive saved --count 2 --body"), "first\nsecond\n");
 }
 
 #[test]

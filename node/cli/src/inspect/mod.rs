@@ -44,7 +44,7 @@ pub(super) struct Args {
     kv: bool,
     /// Print what has yet to be relayed to other partitions, one JSON object per line. With --queue, only the
     /// messages for that queue.
-    #[arg(long, conflicts_with_all = ["kv", "sub"])]
+    #[arg(long, conflicts_with_all = ["kv", "sub", "partition"])]
     in_transit: bool,
     /// Namespace of the queue or key-value store.
     #[arg(long, value_name = "NAME", default_value = "default")]
@@ -76,7 +76,7 @@ fn show(node: &Stopped, args: &Args) -> Result<(), Failure> {
         args.partition.map_or_else(|| args.namespace.clone(), |number| bind(&args.namespace, number));
     let rows = node.state.read();
     if args.in_transit {
-        return transit::print(&rows, &args.namespace, args.partition, args.queue.as_deref());
+        return transit::print(&rows, &args.namespace, args.queue.as_deref());
     }
     if args.partition.is_none() && args.queue.is_some() {
         check_first_partition(&rows, &args.namespace)?;

@@ -1,5 +1,7 @@
 //! Prints a stopped node's identity, log range and subscriptions.
 
+use std::collections::BTreeMap;
+
 use quorate_machine::read::{self, ReadError, Stat};
 use quorate_machine::store::Read;
 use quorate_node::offline::Stopped;
@@ -19,7 +21,10 @@ pub(super) fn print(node: &Stopped, output: Format) -> Result<(), Failure> {
     let (first, last) = (node.log.first(), node.log.last().unwrap_or_default());
     let committed = node.log.committed().max(node.state.flushed()).map_or(0, |id| id.index);
     let time = rfc3339(read::now_ms(&rows).map_err(ReadError::from)?);
-    let in_transit: u64 = super::transit::outboxes(&rows)?.iter().map(|outbox| outbox.messages).sum();
+    let mut in_transit = BTreeMap::<String, u64>::new();
+    for outbox in super::transit::outboxes(&rows)? {
+        *in_transit.entry(outbox.namespace).or_default() += outbox.messages;
+    }
     if output == Format::Json {
         let one = |([namespace, queue, name], stat): ([String; 3], Stat)| {
             let (namespace, partition) = split(&namespace);
@@ -42,7 +47,7 @@ pub(super) fn print(node: &Stopped, output: Format) -> Result<(), Failure> {
             "last_term": last.term,
             "committed": committed,
             "time": time,
-            "in_transit": in_transit,
+            "in_transit": in_transit.values().sum::<u64>(),
             "subscriptions": subscriptions(&rows)?.into_iter().map(one).collect::<Vec<_>>(),
         }));
     }
@@ -57,10 +62,9 @@ pub(super) fn print(node: &Stopped, output: Format) -> Result<(), Failure> {
         out.add_row([namespace_text(&namespace), queue, name].into_iter().chain(figures));
     }
     print_table(&out)?;
-    if in_transit == 0 {
-        return Ok(());
-    }
-    print_line(&format!("in transit to other partitions: {in_transit}; --in-transit prints them"))
+    in_transit.into_iter().try_for_each(|(namespace, count)| {
+        print_line(&format!("{count} in transit; --in-transit --namespace {namespace} prints them"))
+    })
 }
 
 /// By the names of namespace, queue and subscription.

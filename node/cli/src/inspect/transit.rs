@@ -18,17 +18,9 @@ pub(super) fn outboxes(rows: &impl Read) -> Result<Vec<Outbound>, ReadError> {
 }
 
 /// Prints everything of a namespace, or only the messages for one queue.
-pub(super) fn print(
-    rows: &impl Read,
-    namespace: &str,
-    partition: Option<u32>,
-    queue: Option<&str>,
-) -> Result<(), Failure> {
-    let is_wanted = |outbox: &Outbound| {
-        outbox.namespace == namespace
-            && partition.is_none_or(|number| number == outbox.source)
-            && queue.is_none_or(|name| name == outbox.queue)
-    };
+pub(super) fn print(rows: &impl Read, namespace: &str, queue: Option<&str>) -> Result<(), Failure> {
+    let is_wanted =
+        |outbox: &Outbound| outbox.namespace == namespace && queue.is_none_or(|name| name == outbox.queue);
     outboxes(rows)?.into_iter().filter(is_wanted).try_for_each(|outbox| print_outbox(rows, &outbox))
 }
 

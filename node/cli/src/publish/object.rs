@@ -11,7 +11,7 @@ use crate::json::{bytes, read_headers};
 use crate::units::{duration, lifetime, time};
 
 /// What verbs print of a message that is said of its place in a queue, and means nothing for a new one.
-const OF_ITS_PLACE: [&str; 11] = [
+const OF_ITS_PLACE: [&str; 13] = [
     "partition",
     "position",
     "published_at",
@@ -23,6 +23,8 @@ const OF_ITS_PLACE: [&str; 11] = [
     "failures",
     "due_at",
     "with_key",
+    "from_partition",
+    "queue",
 ];
 /// What an object may say.
 const FIELDS: &str =
