@@ -230,7 +230,7 @@ fn lost(error: &Error) -> bool {
     }
 }
 
-/// Whether an outage holds up one fan-in or event. Unlike a full queue, that must not stop other messages.
+/// Whether one fan-in or event is held up. Unlike a full queue, that must not stop other messages.
 fn is_held_up(error: &Error) -> bool {
     matches!(error, Error::Refused(refusal) if refusal.details.get("what") == Some("steps in transit"))
 }

@@ -125,11 +125,14 @@ pub enum Refusal {
         "earlier steps of {name:?} may be waiting for shard {shard}, which is down; retry when it is back"
     )]
     StepsHeldUp {
-        /// The key of the fan-in or event, or the partition that relays its step.
+        /// The key of the fan-in or event.
         name: String,
         /// The shard that is down.
         shard: u32,
     },
+    /// A message would overtake that of a relayed step, which is stuck.
+    #[error("an earlier fan-in or event for this queue and key waits for a partition which is down or full")]
+    BehindStep,
     /// No such subscription.
     #[error("subscription {0:?} does not exist")]
     UnknownSubscription(String),

@@ -13,6 +13,7 @@ impl Describe for Refusal {
                 told.action("start a consumer, seek or delete the subscription, or raise its max_lag")
             }
             Self::StepsHeldUp { .. } => told.action("retry when the shard is back; see `quorate shard list`"),
+            Self::BehindStep => told.action("retry later; `quorate queue show` says what is blocked"),
             Self::PreconditionFailed { part: Part::Settle, .. } => told.action(Reason::StaleLease.action()),
             _ => told,
         };
@@ -45,7 +46,10 @@ fn reason(refusal: &Refusal) -> Reason {
         Refusal::QueueFull { .. } | Refusal::LagReached { .. } | Refusal::CopiesPending { .. } => {
             Reason::QueueFull
         }
-        Refusal::TransitFull { .. } | Refusal::Stopped(_) | Refusal::StepsHeldUp { .. } => Reason::QueueFull,
+        Refusal::TransitFull { .. }
+        | Refusal::Stopped(_)
+        | Refusal::StepsHeldUp { .. }
+        | Refusal::BehindStep => Reason::QueueFull,
         Refusal::PartitionRequired { .. } => Reason::PartitionRequired,
         Refusal::TooFewPartitions(_) => Reason::TooFewPartitions,
         Refusal::CrossPartition { .. } => Reason::CrossPartition,
@@ -87,6 +91,7 @@ fn details(refusal: &Refusal) -> Details {
         Refusal::UnknownExchange(name) => facts([("exchange", name)]),
         Refusal::AwaitsQueue(queue) => facts([("what", &"messages in transit"), ("queue", queue)]),
         Refusal::Stopped(queue) => facts([("what", &"stopped binding or route"), ("queue", queue)]),
+        Refusal::BehindStep => facts([("what", &"steps in transit")]),
         Refusal::StepsHeldUp { name, shard } => {
             facts([("what", &"steps in transit"), ("name", name), ("shard", shard)])
         }

@@ -392,6 +392,7 @@ pub(super) fn reason(refusal: &Refusal) -> &'static str {
         | Refusal::CopiesPending { .. }
         | Refusal::Stopped(_)
         | Refusal::StepsHeldUp { .. }
+        | Refusal::BehindStep
         | Refusal::TransitFull { .. } => "QUEUE_FULL",
         Refusal::PartitionRequired { .. } => "PARTITION_REQUIRED",
         Refusal::TooFewPartitions(_) => "TOO_FEW_PARTITIONS",

@@ -52,13 +52,17 @@ pub(crate) fn check_room<S: Store>(
 }
 
 /// New names are checked against the quota of partition 0, so nothing else would limit their messages here.
-/// Only the queue's own size counts: its consumers can then make space, whatever else is stored.
+/// Only the queue's own size counts, so that other queues cannot keep these messages out.
 fn exceeds_joins_reserve<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, StoreError> {
     let namespace = tx.namespace(queue.namespace)?;
     let quota = namespace.quotas().bytes;
     let bytes_max = quota.saturating_add(JOINS_RESERVE_BYTES);
     if quota == 0 || namespace.stored_bytes() <= bytes_max {
         return Ok(false);
+    }
+    let row = tx.queue(queue)?;
+    if !row.settings.retain.has_bounds() && row.log.is_none() && !row.subs.is_empty() {
+        return Ok(sizes(tx, queue)?.iter().any(|size| size.bytes > bytes_max));
     }
     let Some(oldest) = chunk::from(&tx.rows, queue, 0)? else { return Ok(false) };
     Ok(tx.queue(queue)?.bytes_published.saturating_sub(oldest.bytes_up_to(oldest.first)) > bytes_max)

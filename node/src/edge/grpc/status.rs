@@ -236,6 +236,7 @@ mod tests {
             Refusal::CopiesPending { messages: 1, bytes: 2 },
             Refusal::Stopped(name()),
             Refusal::StepsHeldUp { name: name(), shard: 1 },
+            Refusal::BehindStep,
             Refusal::AwaitsQueue(name()),
             Refusal::Unroutable(name()),
             Refusal::PreconditionFailed { part: Part::Require, nth: 1, found: Found::Tail(2) },

@@ -3,18 +3,19 @@
 //! Its message takes a detour through partition 0. So the step waits for earlier messages, and later steps
 //! with its queue and key wait for it.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_machine::command::Cargo;
 use quorate_machine::read::{self, Outbound};
-use quorate_machine::reply::{Refusal, Span};
+use quorate_machine::reply::Refusal;
 use quorate_terms::partitions::bind;
 use tokio::time::{Instant, timeout};
 
 use super::probe;
 use super::send::RETRY_MIN;
-use crate::service::Service;
 use crate::service::error::CommandError;
 use crate::service::served::Served;
 use crate::service::transactions::Transaction;
@@ -23,6 +24,22 @@ use crate::service::transactions::Transaction;
 const STUCK_AFTER: Duration = Duration::from_secs(2);
 /// Short, because the other transactions on the same stream wait too.
 const JOIN_WAIT: Duration = Duration::from_millis(50);
+const AWAITED_MAX: usize = 4096;
+
+/// When a transaction was first postponed for a relayed step, by the step's number.
+#[derive(Default)]
+pub(super) struct Awaited(Mutex<BTreeMap<u64, Instant>>);
+
+impl Awaited {
+    fn age(&self, step: u64) -> Duration {
+        let mut all = self.0.lock();
+        let age = all.entry(step).or_insert_with(Instant::now).elapsed();
+        if all.len() > AWAITED_MAX {
+            all.clear();
+        }
+        age
+    }
+}
 
 impl Served {
     /// Waits for the messages with these numbers that the partition of `joins` sends to working targets.
@@ -55,23 +72,9 @@ impl Served {
         outboxes.iter().flat_map(each).flatten().collect()
     }
 
-    /// Whether a relayed step is blocked, or partition 0 has taken it and its message is late.
-    fn is_stuck(&self, step: Span) -> Result<bool, CommandError> {
-        let Some(outbox) = read::in_transit(&self.shard.state().read(), step)? else { return Ok(false) };
-        let is_taken = self.relays.taken.lock().get(&outbox).is_some_and(|end| step.last < *end);
-        Ok(is_taken || self.is_blocked(step)?)
-    }
-}
-
-impl Service {
     /// Waits for the relayed steps that a transaction's messages would overtake. If they take long, the
-    /// client has to send it again.
-    pub(super) async fn await_joins(
-        &self,
-        served: &Served,
-        namespace: &str,
-        all: &Transaction,
-    ) -> Result<(), CommandError> {
+    /// client has to send it again. Once they are stuck, a worker sets it aside and goes on with other keys.
+    pub(super) async fn await_joins(&self, namespace: &str, all: &Transaction) -> Result<(), CommandError> {
         // An unknown namespace is refused later.
         let ahead = {
             // The earlier message may be waiting for the place that this step frees.
@@ -80,18 +83,15 @@ impl Service {
                 all.publish.iter().filter(|(queue, _)| !is_settled(queue)).flat_map(|(queue, messages)| {
                     messages.iter().map(|encoded| (queue.as_str(), probe::decode(encoded).key))
                 });
-            read::joins_ahead(&served.shard.state().read(), namespace, keys).unwrap_or_default()
+            read::joins_ahead(&self.shard.state().read(), namespace, keys).unwrap_or_default()
         };
         let deadline = Instant::now() + JOIN_WAIT;
         for span in ahead {
-            if served.arrived(span, deadline.saturating_duration_since(Instant::now())).await.is_ok() {
-                continue;
+            if self.arrived(span, deadline.saturating_duration_since(Instant::now())).await.is_err() {
+                let is_stuck = self.relays.awaited.age(span.last) >= STUCK_AFTER;
+                let refusal = if is_stuck { Refusal::BehindStep } else { Refusal::Postponed };
+                return probe::unless_committed(&self.shard, all, refusal.into()).await;
             }
-            // In an outage, a worker sets the message aside and goes on with other keys.
-            let down = if served.is_stuck(span)? { self.find_down(served, namespace).await } else { None };
-            let held_up = |shard| Refusal::StepsHeldUp { name: namespace.into(), shard };
-            let refusal = down.map_or(Refusal::Postponed, held_up);
-            return probe::unless_committed(&served.shard, all, refusal.into()).await;
         }
         Ok(())
     }

@@ -53,6 +53,7 @@ pub(super) struct Relays {
     /// By outbox: partition 0 has taken the parcels below this number, and passes them on.
     taken: Mutex<BTreeMap<Bytes, u64>>,
     probed: probe::Cache,
+    awaited: join_order::Awaited,
     /// The shards that failed to answer a question about a join.
     silent: silence::SilentShards,
     /// Incoming relays pass it on their way into the log. A backup closes it.

@@ -73,7 +73,7 @@ impl Service {
         };
         // Other transactions come after a response that has waited for the arrival.
         if !all.settle.is_empty() && !all.publish.is_empty() {
-            Box::pin(self.await_joins(served, context.namespace(), all)).await?;
+            served.await_joins(context.namespace(), all).await?;
         }
         let state = served.shard.state();
         let is_local = |queue: &str| read::partitions(&state.read(), context.namespace(), queue).is_ok();

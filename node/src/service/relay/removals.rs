@@ -110,26 +110,12 @@ impl Service {
             return Ok(());
         }
         let first = self.0.directory.catalogue().shard_of(&bind(namespace, 0));
-        Ok(judge(question, first, &self.ask_each_shard(served, namespace, question).await)?)
-    }
-
-    /// One of the namespace's shards that is down, if any is.
-    pub(super) async fn find_down(&self, served: &Served, namespace: &str) -> Option<ShardId> {
-        let answers = self.ask_each_shard(served, namespace, &question(EVENT_PREFIX)).await;
-        answers.into_iter().find_map(|(id, answer)| (answer == Err(Silence::Down)).then_some(id))
-    }
-
-    async fn ask_each_shard(
-        &self,
-        served: &Served,
-        namespace: &str,
-        question: &Join,
-    ) -> BTreeMap<ShardId, Result<u64, Silence>> {
         let mut shards = self.other_shards(namespace);
-        shards.insert(self.0.directory.catalogue().shard_of(&bind(namespace, 0)), 0);
+        shards.insert(first, 0);
         let answers =
             join_all(shards.values().map(|at| self.ask_about(served, namespace, *at, question))).await;
-        shards.into_keys().zip(answers).map(|(id, answer)| (id, answer.map(|it| it.next))).collect()
+        let answers = shards.into_keys().zip(answers).map(|(id, answer)| (id, answer.map(|it| it.next)));
+        Ok(judge(question, first, &answers.collect())?)
     }
 }
 
