@@ -154,7 +154,7 @@ async fn heartbeat(caller: &Caller, name: &str, kind: Kind, beat: Beat) -> Resul
     Ok(answer)
 }
 
-/// Creates a share group's missing subscriptions, and records them in the group with one write.
+/// Creates a share group's missing subscriptions, and records them in the group with two writes.
 async fn subscribe(
     caller: &Caller,
     context: &Context,
@@ -163,38 +163,42 @@ async fn subscribe(
     configs: &[LogConfig],
 ) -> Result<(), Fault> {
     let service = caller.service();
+    tokio::task::coop::consume_budget().await;
+    let missing =
+        Vec::from_iter(topics.iter().filter(|it| !share::is_subscribed(service, context, group, it)));
+    if missing.is_empty() {
+        return Ok(());
+    }
+    // First, so that the group's deletion finds them even if this node stops meanwhile.
+    let announce = |live: &mut Live| {
+        for topic in &missing {
+            if live.group.created.remove(*topic).is_some() || !live.group.shared.contains(topic) {
+                live.group.shared.retain(|known| known != *topic);
+                live.group.shared.push((*topic).clone());
+                live.store();
+            }
+        }
+        Ok(())
+    };
+    with(&caller.gateway, context, group, announce).await?;
     let mut created = Vec::new();
-    let mut done = Ok(());
-    for topic in topics {
-        tokio::task::coop::consume_budget().await;
+    for topic in missing {
         match share::subscribe(service, context, (group, topic), configs).await {
             Ok(true) => {
                 let found = service.sub_identity(context, topic, &share::subscription(group));
-                created.extend(found.map(|(_, identity)| (topic, Created { identity: identity.into() })));
+                created.extend(found.map(|(_, it)| (topic.clone(), Created { identity: it.into() })));
             }
-            Ok(false) => {}
             // It has just been deleted. The client would take this error as fatal.
             Err(fault) if fault.code == Code::UnknownTopicOrPartition => {}
-            Err(fault) => {
-                done = Err(fault);
-                break;
-            }
+            done => drop(done?),
         }
-    }
-    if created.is_empty() {
-        return done;
     }
     let note = |live: &mut Live| {
-        for (topic, created) in created {
-            live.group.created.insert(topic.clone(), created);
-            live.group.shared.retain(|known| known != topic);
-            live.group.shared.push(topic.clone());
-        }
+        live.group.created.extend(created);
         live.store();
         Ok(())
     };
-    with(&caller.gateway, context, group, note).await?;
-    done
+    with(&caller.gateway, context, group, note).await.map(drop)
 }
 
 impl Live {

@@ -23,6 +23,7 @@ use kafka_protocol::protocol::StrBytes;
 use quorate_machine::command::{Permission, Put, QuotaUse};
 use quorate_machine::limits::TRANSACTION_PARTS_MAX;
 use quorate_machine::read::KvEntry;
+use quorate_machine::versions::JOINS;
 use quorate_node::service::logs::LedgerWrite;
 use quorate_node::service::{Context, Service};
 use quorate_terms::names::KAFKA_OFFSET_PREFIX;
@@ -209,7 +210,8 @@ pub(crate) async fn store(
 
 /// After a loss, the time of a replaced commit tells whether the group was reading its topic before.
 async fn keep_first_commits(service: &Service, context: &Context, all: &mut [Offset]) -> Result<(), Fault> {
-    if !restored::has_recent_loss(service, context)? {
+    // In version 6, a value cannot grow at a quota.
+    if service.active_version(context)? < JOINS {
         return Ok(());
     }
     for offset in all {

@@ -127,11 +127,6 @@ fn may_replace_lost_topic(service: &Service, context: &Context, topic: &str) -> 
     Ok(is_recent(service, context, lost_at_ms) && is_new(log.created_at_ms, log.may_replace_lost, lost_at_ms))
 }
 
-/// Whether commits may have been lost recently.
-pub(super) fn has_recent_loss(service: &Service, context: &Context) -> Result<bool, Fault> {
-    Ok(service.loss_time_ms(context, 0)?.is_some_and(|at_ms| is_recent(service, context, at_ms)))
-}
-
 fn is_recent(service: &Service, context: &Context, lost_at_ms: u64) -> bool {
     service.time_ms(context) < lost_at_ms + LOST_OFFSETS_MS
 }

@@ -63,6 +63,12 @@ pub(crate) fn subscription(group: &str) -> String {
     if is_allowed { group.into() } else { format!("share-{}", ledger::hashed(group)) }
 }
 
+pub(crate) fn is_subscribed(service: &Service, context: &Context, group: &str, topic: &str) -> bool {
+    service
+        .in_partition(context, 0)
+        .is_some_and(|first| service.ready(&first, topic, &subscription(group)).is_ok())
+}
+
 /// Creates a group's subscription of a topic, unless it exists. Returns whether it is new.
 pub(crate) async fn subscribe(
     service: &Service,
@@ -71,7 +77,7 @@ pub(crate) async fn subscribe(
     configs: &[LogConfig],
 ) -> Result<bool, Fault> {
     let (name, configs) = (subscription(group), Configs::new(settings::GROUP, configs));
-    if service.in_partition(context, 0).is_some_and(|first| service.ready(&first, topic, &name).is_ok()) {
+    if is_subscribed(service, context, group, topic) {
         return Ok(false);
     }
     let settings = Settings {

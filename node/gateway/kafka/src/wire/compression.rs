@@ -10,13 +10,16 @@ use crate::fault::Fault;
 
 /// Java's snappy framing starts with this, and two version numbers.
 const XERIAL: &[u8] = b"\x82SNAPPY\0";
+const GZIP_STEP_BYTES: usize = 32 << 10;
+/// What a gzip stream may have beyond twice its output.
+const GZIP_PADDING_BYTES: usize = 256 << 10;
 
 pub(super) fn decompress(codec: u16, bytes: &[u8], bytes_max: usize) -> Result<Cow<'_, [u8]>, Fault> {
     let mut out = Vec::new();
     let mut read = |from: &mut dyn Read| from.take(bytes_max as u64 + 1).read_to_end(&mut out);
     let length = match codec {
         0 => Ok(bytes.len()),
-        1 => read(&mut flate2::bufread::MultiGzDecoder::new(bytes)),
+        1 => gzip(bytes, bytes_max, &mut out),
         2 => snappy(bytes, bytes_max, &mut out),
         3 => read(&mut lz4_flex::frame::FrameDecoder::new(bytes)),
         4 => zstd::Decoder::with_buffer(bytes).and_then(|mut decoder| read(&mut decoder)),
@@ -32,6 +35,20 @@ pub(super) fn decompress(codec: u16, bytes: &[u8], bytes_max: usize) -> Result<C
         )),
         Ok(_) => Ok(if codec == 0 { bytes.into() } else { out.into() }),
     }
+}
+
+/// Like [`snappy`]. Empty blocks cost time too, so the stream counts as truncated once it is mostly padding.
+fn gzip(bytes: &[u8], bytes_max: usize, out: &mut Vec<u8>) -> io::Result<usize> {
+    let mut decoder = flate2::bufread::MultiGzDecoder::new(bytes.take(GZIP_PADDING_BYTES as u64));
+    while out.len() <= bytes_max {
+        let consumed = bytes.len() - decoder.get_ref().get_ref().len();
+        let allowed = 2 * (out.len() + GZIP_STEP_BYTES) + GZIP_PADDING_BYTES;
+        decoder.get_mut().set_limit(allowed.saturating_sub(consumed) as u64);
+        if (&mut decoder).take(GZIP_STEP_BYTES as u64).read_to_end(out)? == 0 {
+            break;
+        }
+    }
+    Ok(out.len())
 }
 
 /// Returns the length, or stops with one above `bytes_max`.

@@ -162,3 +162,14 @@ fn each_further_compressed_message_of_a_set_costs_budget() {
     };
     assert_eq!([convert(10), convert(100)], [None, Some(Code::MessageTooLarge)]);
 }
+
+#[test]
+fn gzip_stream_that_is_mostly_empty_blocks_is_refused() {
+    let batch = batch_of(&[stored(&None, &Some(b"value".to_vec()), &[], 1)]);
+    let [(codec, gzip), ..] = compressed(&batch[HEADER_BYTES..]);
+    let padded = |count| {
+        let stream = [&gzip[..10], &b"\x02\x08\x20\x80\x00".repeat(count), &gzip[10..]].concat();
+        converted(&with_records(&batch, codec, &stream)).err()
+    };
+    assert_eq!([padded(1000), padded(100_000)], [None, Some(Code::InvalidRecord)]);
+}
