@@ -105,13 +105,9 @@ fn details(refusal: &Refusal) -> Details {
         Refusal::CopiesPending { messages, bytes } => {
             facts([("what", &"pending copies"), ("holds", messages), ("bytes", bytes)])
         }
-        Refusal::LagReached { subscription, holds, more, limit } => facts([
-            ("subscription", subscription),
-            ("what", &"messages"),
-            ("holds", holds),
-            ("more", more),
-            ("limit", limit),
-        ]),
+        Refusal::LagReached { subscription, holds, more, limit } => {
+            of_lag(subscription, *holds, *more, *limit)
+        }
         Refusal::TransitFull { partition, messages, bytes } => facts([
             ("what", &"messages in transit"),
             ("partition", partition),
@@ -138,6 +134,16 @@ fn details(refusal: &Refusal) -> Details {
         | Refusal::StaleLease
         | Refusal::NeverLeased => Vec::new(),
     }
+}
+
+fn of_lag(subscription: &str, holds: u64, more: u64, limit: u64) -> Details {
+    facts([
+        ("subscription", &subscription),
+        ("what", &"messages"),
+        ("holds", &holds),
+        ("more", &more),
+        ("limit", &limit),
+    ])
 }
 
 fn of_invalid(field: &'static str, problem: &Problem) -> Details {
