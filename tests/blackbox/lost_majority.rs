@@ -26,6 +26,7 @@ fn surviving_node_recovers_the_cluster_and_accepts_new_members() {
     cluster.quorate(&["cluster", "recover", "apply", &other]).fails(1, &["MEMBER_UNFIT", "is unreachable"]);
     assert_eq!(cluster.json(&apply), json!({ "recovers": name }));
     cluster.quorate(&["publish", "q", "two"]).ok();
+    assert_eq!(cluster.json(&apply), json!({ "recovers": name }), "a repeat has no effect");
     let metrics = cluster.nodes()[left].get("/metrics").1;
     assert!(metrics.contains("quorate_data_loss_epoch{shard=\"0\"} 1.0\n"), "{metrics}");
     let status = cluster.quorate(&["cluster", "status"]).ok().stdout;

@@ -71,6 +71,10 @@ impl Service {
         let survivors = self.survivors(context).await?;
         let chosen = survivors.iter().filter(|one| one.name == name).max_by_key(|one| one.id);
         let chosen = chosen.ok_or_else(|| self.no_member(context, name))?;
+        // The node restarts for a recovery, so the caller may have missed the response and asked again.
+        if chosen.tail.is_some() && survivors.iter().all(|one| one.voter == (one.id == chosen.id)) {
+            return Ok(());
+        }
         if let Some(why) = unfit(chosen, &survivors) {
             return Err(Unfit::new(name, &why).into());
         }
