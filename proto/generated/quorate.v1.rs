@@ -3260,6 +3260,10 @@ pub struct ShowQueueRequest {
     /// Also checks the queue's forward rules and routes, which can take longer.
     #[prost(bool, tag = "3")]
     pub check: bool,
+    /// Returns only the queue's name and number of partitions. Clients poll that,
+    /// so it does not count against the user's rate limit.
+    #[prost(bool, tag = "4")]
+    pub partitions_only: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ShowQueueResponse {

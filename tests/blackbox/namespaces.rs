@@ -152,15 +152,19 @@ fn per_user_rate_and_connection_limits_are_enforced() {
     });
 }
 
-/// Every idle stream makes one such call a second.
+/// Idle streams check their leader every second, and count partitions every five.
 #[test]
-fn checks_of_the_leader_do_not_count_against_the_user_rate_limit() {
+fn polls_of_idle_clients_do_not_count_against_the_user_rate_limit() {
     let cluster = Cluster::start(1, &["--user-requests-per-second", "1"]);
     runtime().block_on(async {
-        let ada = with_user(&cluster, &cluster.client(s(30)), "ada", Grant::admin()).await.cluster();
+        let ada = with_user(&cluster, &cluster.client(s(30)), "ada", Grant::admin()).await;
+        create(&ada, "q").await.expect("created");
+        let (nodes, queues) = (ada.cluster(), ada.queues());
         // The limit would admit a fifth of them before their timeout.
-        let all = futures::future::try_join_all((0..100).map(|_| ada.members())).await;
-        all.expect("none is refused");
+        let checks = futures::future::try_join_all((0..100).map(|_| nodes.members())).await;
+        checks.expect("none is refused");
+        let counts = futures::future::try_join_all((0..100).map(|_| queues.partitions("q"))).await;
+        counts.expect("none is refused");
     });
 }
 

@@ -72,7 +72,8 @@ pub(crate) fn lacks_definition(error: &Error) -> bool {
 
 /// Reads how many partitions a queue has; 0 if it has none, which is also what an older server says.
 pub(crate) async fn count(calls: &Caller, queue: &str, deadline: Instant) -> Result<u32, Error> {
-    let request = v1::ShowQueueRequest { namespace: calls.namespace(), name: queue.into(), check: false };
+    let (namespace, name) = (calls.namespace(), queue.into());
+    let request = v1::ShowQueueRequest { namespace, name, check: false, partitions_only: true };
     let shown = calls.read_by(deadline, request).await?;
     Ok(shown.queue.map_or(0, |queue| queue.partitions.min(PARTITIONS_MAX)))
 }

@@ -156,7 +156,12 @@ impl Queues {
     pub async fn check(&self, name: &str) -> Result<QueueCheck, Error> {
         let ask = |calls: Caller| async move {
             calls
-                .read(v1::ShowQueueRequest { namespace: calls.namespace(), name: name.into(), check: true })
+                .read(v1::ShowQueueRequest {
+                    namespace: calls.namespace(),
+                    name: name.into(),
+                    check: true,
+                    partitions_only: false,
+                })
                 .await
         };
         let v1::ShowQueueResponse { mut warnings, forwarded_from, queue, .. } =
@@ -226,8 +231,11 @@ impl Queues {
     pub async fn set_compression(&self, name: &str, compression: Compression) -> Result<bool, Error> {
         loop {
             let (namespace, name) = (self.calls.namespace(), name.to_owned());
-            let show =
-                v1::ShowQueueRequest { namespace: namespace.clone(), name: name.clone(), check: false };
+            let show = v1::ShowQueueRequest {
+                namespace: namespace.clone(),
+                name: name.clone(),
+                ..Default::default()
+            };
             let v1::Queue { settings, revision, .. } = self.calls.read(show).await?.queue.unwrap_or_default();
             if Compression::of(settings.as_ref()) == compression {
                 return Ok(false);

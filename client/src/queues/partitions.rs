@@ -187,8 +187,11 @@ impl Queues {
 
     /// A queue as one partition shows it.
     pub(crate) async fn definition(&self, name: &str) -> Result<QueueDetails, Error> {
-        let request =
-            v1::ShowQueueRequest { namespace: self.calls.namespace(), name: name.to_owned(), check: false };
+        let request = v1::ShowQueueRequest {
+            namespace: self.calls.namespace(),
+            name: name.to_owned(),
+            ..Default::default()
+        };
         let v1::ShowQueueResponse { queue, applied_index, .. } = self.calls.read(request).await?;
         let queue = queue.ok_or_else(|| Error::Protocol("the response is missing the queue".into()))?;
         Ok(QueueDetails::from_wire(queue, applied_index))

@@ -66,16 +66,17 @@ impl Service {
         self.admit_with(credentials, target, true)
     }
 
-    /// Admits the call with which a client checks its leader. The user's rate limit does not apply: idle
-    /// streams would use it up, and a throttled answer would look like a frozen leader.
+    /// Admits a call that clients repeat in the background, to check a leader or count partitions. The user's
+    /// rate limit does not apply: idle clients would use it up, and throttling would look like a failure.
     ///
     /// # Errors
     /// See [`AdmitError`].
-    pub fn admit_liveness_check<'a>(
+    pub fn admit_poll<'a>(
         &'a self,
         credentials: &'a Credentials,
+        target: Target,
     ) -> BoxFuture<'a, Result<Context, AdmitError>> {
-        self.admit_with(credentials, Target::Node, false)
+        self.admit_with(credentials, target, false)
     }
 
     fn admit_with<'a>(

@@ -15,11 +15,11 @@ use super::credentials::credentials;
 use super::layout::overview_out;
 use super::status::Failure;
 use crate::edge::openmetrics;
-use crate::service::FIRST;
 use crate::service::cluster::NodeStatus;
 use crate::service::diagnose::Diagnosis;
 use crate::service::error::Unavailable;
 use crate::service::recover::Survivor;
+use crate::service::{FIRST, Target};
 
 #[tonic::async_trait]
 impl Cluster for Api {
@@ -30,7 +30,7 @@ impl Cluster for Api {
         request: Request<v1::MembersRequest>,
     ) -> Result<Response<v1::MembersResponse>, Status> {
         let who = credentials(&request);
-        let context = self.0.admit_liveness_check(&who.credentials).await.map_err(Failure::from)?;
+        let context = self.0.admit_poll(&who.credentials, Target::Node).await.map_err(Failure::from)?;
         let found = self.0.members(&context, who.shard.unwrap_or(FIRST)).await.map_err(Failure::from)?;
         let members = found.membership.members.iter().map(|member| v1::Member {
             id: member.id,

@@ -13,6 +13,7 @@ use tonic::{Request, Response, Status};
 use super::credentials::{connection, credentials};
 use super::status::Failure;
 use super::{Api, convert, settings};
+use crate::service::Target;
 use crate::service::queues::Peek;
 use crate::service::read::Wanted;
 
@@ -65,7 +66,15 @@ impl Queues for Api {
         request: Request<v1::ShowQueueRequest>,
     ) -> Result<Response<v1::ShowQueueResponse>, Status> {
         let who = credentials(&request);
-        let v1::ShowQueueRequest { namespace, name, check } = request.into_inner();
+        let v1::ShowQueueRequest { namespace, name, check, partitions_only } = request.into_inner();
+        if partitions_only {
+            let target = Target::NamespaceIn(namespace, who.shard);
+            let context = self.0.admit_poll(&who.credentials, target).await.map_err(Failure::from)?;
+            let (found, applied_index) = self.0.queue(&context, &name).await.map_err(Failure::from)?;
+            let queue = v1::Queue { name, partitions: queue_out(found).partitions, ..Default::default() };
+            let shown = v1::ShowQueueResponse { queue: Some(queue), applied_index, ..Default::default() };
+            return Ok(Response::new(shown));
+        }
         let context = self.admit(&who, namespace).await?;
         let found = self.0.queue(&context, &name).await.map_err(Failure::from)?;
         let (queue, applied_index) = found;
