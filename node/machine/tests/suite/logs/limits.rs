@@ -191,6 +191,20 @@ fn compaction_spares_little_once_the_largest_batch_would_exceed_the_quota() {
 }
 
 #[test]
+fn compaction_spares_little_once_half_of_the_quota_is_used() {
+    let configs = vec![LogConfig { name: "cleanup.policy".into(), value: "compact".into() }];
+    let value = "x".repeat(1 << 20);
+    // Both quotas have space for the largest batch.
+    for (quota_mib, kept) in [(41, 20), (31, 15)] {
+        let mut world = World::with_log(LogSettings { configs: configs.clone(), ..compacted() });
+        (0..20).for_each(|_| _ = world.append(&[record("a", &value)], None));
+        set_quota(&mut world, quota_mib << 20);
+        world.pass(RETAIN_RECHECK_MS);
+        assert_eq!(offsets(&world).len(), kept);
+    }
+}
+
+#[test]
 fn transactions_begin_within_a_reserve_and_always_end() {
     let mut world = World { unchecked: true, ..World::with_log(LogSettings::default()) };
     set_quota(&mut world, 1);
