@@ -1,9 +1,17 @@
 //! Enforces the namespace quotas that an administrator has set.
 
+use std::collections::BTreeSet;
+
+use quorate_terms::routing::EXCHANGES;
+
+use crate::command::{Outcome, Transact};
+use crate::error::Stop;
 use crate::reply::Refusal;
-use crate::store::{Read, StoreError};
+use crate::store::{Read, Store, StoreError};
 use crate::tables::key;
 use crate::tables::row::{self, Namespace};
+use crate::tx::Tx;
+use crate::versions::JOINS;
 
 /// What a namespace has, and may have.
 pub(crate) fn holds(rows: &impl Read, namespace: u32) -> Result<Namespace, StoreError> {
@@ -24,4 +32,30 @@ pub(crate) fn check_bytes(namespace: &Namespace, more: u64) -> Result<(), Refusa
 pub(crate) fn check_bytes_beyond(namespace: &Namespace, more: u64, allowance: u64) -> Result<(), Refusal> {
     let would_be = namespace.stored_bytes().saturating_add(more).saturating_sub(allowance);
     if more == 0 { Ok(()) } else { check("bytes", would_be, namespace.quotas().bytes) }
+}
+
+/// The same with the allowance of the current command.
+pub(crate) fn check_stored<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, more: u64) -> Result<(), Stop> {
+    let allowance = tx.quota_allowance;
+    Ok(check_bytes_beyond(tx.namespace(namespace)?, more, allowance)?)
+}
+
+/// Lets a step above the quota reuse the bytes that its acknowledgements free. It must not add more messages
+/// and names than it acknowledges: each name can later add a message without quota.
+pub(crate) fn draining_allowance<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    command: &Transact,
+) -> Result<u64, StoreError> {
+    let counts = tx.namespace(namespace)?;
+    let (quota, stored) = (counts.quotas().bytes, counts.stored_bytes());
+    let is_routed = || command.publish.iter().any(|one| one.queue.is_empty() || one.queue == EXCHANGES);
+    if tx.version < JOINS || quota == 0 || stored <= quota || is_routed() {
+        return Ok(0);
+    }
+    let acks = command.settle.iter().filter(|lease| lease.range.outcome() == Outcome::Ack);
+    let acknowledged: usize = acks.map(|lease| lease.range.count as usize).sum();
+    let published: usize = command.publish.iter().map(|one| one.lengths.len()).sum();
+    let names = BTreeSet::from_iter(command.joins.iter().map(|join| &join.key));
+    Ok(if published + names.len() <= acknowledged { stored - quota } else { 0 })
 }

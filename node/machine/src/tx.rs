@@ -52,7 +52,7 @@ pub(crate) struct Tx<'a, S: Store> {
     pub(crate) joining: Joining,
     pub(crate) sent: Sent,
     pub(crate) appending: crate::log::Appending,
-    /// By how much what is being stored may exceed the byte quota, because compaction waits for it.
+    /// By how much what is being stored may exceed the byte quota, because draining or compaction needs it.
     pub(crate) quota_allowance: u64,
     /// See [`Tx::has_unsent`].
     pub(crate) some_unsent: Option<bool>,

@@ -79,7 +79,7 @@ pub(super) fn write<S: Store>(
                 // An open fan-in may exceed the quota when it ends, so it needs quota like a new key.
                 let reopens = |old: &&Value| tx.version >= JOINS && joins::reopens(put, &old.value);
                 let before = old.as_ref().filter(|old| !reopens(old)).map_or(0, |old| size(&old.value));
-                quotas::check_bytes(tx.namespace(namespace)?, size(&put.value).saturating_sub(before))?;
+                quotas::check_stored(tx, namespace, size(&put.value).saturating_sub(before))?;
             }
         }
         let expires_ms = if put.ttl_ms == 0 { 0 } else { tx.now_ms.saturating_add(put.ttl_ms) };

@@ -126,7 +126,7 @@ pub(super) fn plan<S: Store>(
         split.foreign.push((to, parcel));
     }
     if !messages.is_copy && tx.joining < Joining::Exempt {
-        quotas::check_bytes(tx.namespace(queue.namespace)?, messages.size())?;
+        quotas::check_stored(tx, queue.namespace, messages.size())?;
     }
     Ok(Some(split))
 }
@@ -193,7 +193,7 @@ pub(super) fn pass_parcel<S: Store>(
     let to = Transit { namespace, source, queue, cargo, ..Transit::default() };
     transit::check_room(tx, id, &to)?;
     if !is_copy && stored.shared == 0 {
-        quotas::check_bytes(tx.namespace(id)?, stored.parcel.messages.len() as u64)?;
+        quotas::check_stored(tx, id, stored.parcel.messages.len() as u64)?;
     }
     Ok(transit::push(tx, id, to, stored)?)
 }

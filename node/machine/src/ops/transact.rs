@@ -25,7 +25,7 @@ use crate::subs::{park, status};
 use crate::tables::QueueId;
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
-use crate::{lookup, receipts};
+use crate::{lookup, quotas, receipts};
 
 pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done {
     let namespace = lookup::namespace(&tx.rows, &command.namespace)?;
@@ -45,7 +45,9 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
         for (nth, condition) in (0..).zip(&command.require) {
             require::require(tx, command, nth, condition)?;
         }
+        let allowance = quotas::draining_allowance(tx, namespace, command)?;
         settle_all(tx, command, &bounds)?;
+        tx.quota_allowance = allowance;
         for one in &command.cancel {
             cancel::cancel(tx, &command.namespace, one)?;
             bounds.check(tx)?;
@@ -81,6 +83,7 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
         }
         Ok(Transacted { transit: tx.sent.span, ..done })
     });
+    tx.quota_allowance = 0;
     if is_routed {
         *tx.routed.entry(namespace).or_default() += tx.rows.touched() - begun;
     }

@@ -19,7 +19,7 @@ use crate::names::{KvKey, Name};
 use crate::reply::{Refusal, Span};
 use crate::store::{Read, StoreError};
 use crate::subs::runs::{self, State};
-use crate::tables::row::Transit;
+use crate::tables::row::{Namespace, Transit};
 use crate::tables::{Key, key, row};
 use crate::{lookup, quotas};
 
@@ -83,7 +83,9 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
         }
     }
     if record.is_none() || join.kind() == JoinKind::Timeout {
-        quotas::check_bytes(&quotas::holds(store, id)?, join.key.len() as u64)?;
+        // Messages in transit may be waiting for this step's acknowledgement. Their sources limit them.
+        let holds = Namespace { pinned_bytes: 0, ..quotas::holds(store, id)? };
+        quotas::check_bytes(&holds, join.key.len() as u64)?;
     }
     let publishes = match (join.kind(), record.as_ref()) {
         (JoinKind::Signal, _) => false,

@@ -117,7 +117,7 @@ fn relay<S: Store>(tx: &mut Tx<'_, S>, here: &Home, join: &Join) -> Result<u64, 
     let placed = with_own_partition(tx, here, join)?;
     // The leader has checked the quota for a new name.
     if join.kind() != JoinKind::Child || !is_small(join) {
-        quotas::check_bytes(tx.namespace(here.id)?, join.message.len() as u64)?;
+        quotas::check_stored(tx, here.id, join.message.len() as u64)?;
     }
     send(tx, here.id, to, &placed)?;
     if here.partition == 0 {
