@@ -53,6 +53,8 @@ pub(crate) struct Sent {
     pub(crate) span: Option<Span>,
     /// The relayed parcel that the current command is taking.
     pub(crate) via: Option<Via>,
+    /// That parcel is a step that [is behind](Parcel::is_behind).
+    pub(crate) is_behind: bool,
     parcels: u64,
     /// Of those, the ones before the current command.
     earlier: u64,
@@ -124,6 +126,7 @@ pub(crate) fn push<S: Store>(
         known => shared::pin(tx, (QueueId::shared(namespace), known))?,
     }
     stored.parcel.is_join = tx.joining != Joining::No;
+    stored.parcel.is_behind = tx.sent.is_behind;
     stored.via = tx.sent.via;
     if let Some(via) = stored.via {
         tx.rows.insert(&key::onward(namespace, via, first), Bytes::new())?;

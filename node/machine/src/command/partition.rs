@@ -116,6 +116,10 @@ pub struct Parcel {
     /// It is the message of a fan-in or an event. Since version 7.
     #[prost(bool, tag = "9")]
     pub is_join: bool,
+    /// Of a step: its source still has earlier messages for its queue. Of that step's stored message: it is
+    /// not relayed until they have left. Since version 7.
+    #[prost(bool, tag = "10")]
+    pub is_behind: bool,
 }
 
 /// The queues that a subject is routed to, as partition 0 told the leader of another.

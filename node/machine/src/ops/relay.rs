@@ -70,8 +70,10 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
     for parcel in &command.parcels {
         tx.sent.via =
             transit::is_passing(tx).then_some(Via { source: command.source, number: parcel.number });
+        tx.sent.is_behind = parcel.is_behind && command.cargo() == Cargo::Joins;
         let taken = Joining::of(parcel).during(tx, |tx| take(tx, (command, queue), parcel, &mut next));
         tx.sent.via = None;
+        tx.sent.is_behind = false;
         match taken {
             Ok(()) if next >= parcel.end() && (next <= before.next || !tx.is_full()) => continue,
             Ok(()) => {}

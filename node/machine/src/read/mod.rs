@@ -54,7 +54,7 @@ pub use log::{
 pub use messages::{Page, Stored, messages};
 pub use namespaces::{NamespaceInfo, namespace, namespaces};
 pub use numbers::{NUMBERS_PER_MS, loss_time_ms, numbers_after_loss, numbers_from};
-pub use onward::{Onward, avoided, onward, parcel_numbers};
+pub use onward::{Onward, avoided, first_parcel, made_of, onward, parcel_numbers};
 pub use peek::{Peeked, State, peek, peek_where};
 pub use producers::{ProducerInfo, producers, receipt};
 pub use queues::{QueueInfo, SubInfo, queue, queue_names, queues, subs};

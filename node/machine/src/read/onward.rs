@@ -10,7 +10,7 @@ use crate::lookup;
 use crate::names::Name;
 use crate::reply::Span;
 use crate::store::{Read, StoreError};
-use crate::tables::row::{self, Relayed, Via};
+use crate::tables::row::{self, Relayed, StoredParcel, Via};
 use crate::tables::{Key, key};
 
 /// At the source: the first numbers of an outbox's parcels in a range, as many as one question takes.
@@ -26,6 +26,19 @@ pub fn parcel_numbers(store: &impl Read, outbox: &[u8], range: Range<u64>) -> Re
         from = Key::read(&order)?.next();
     }
     Ok(found)
+}
+
+/// The number of an outbox's first parcel from this number on.
+pub fn first_parcel(store: &impl Read, outbox: &[u8], from: u64) -> Result<Option<u64>, StoreError> {
+    let place = Key::read(outbox)?;
+    let first = store.first(&key::transit_order(&place, from), &key::transit_orders(&place).end())?;
+    first.map(|(order, _)| key::last_u64(&order)).transpose()
+}
+
+/// The source and number of the parcel that this one was made of.
+pub fn made_of(store: &impl Read, number: u64) -> Result<Option<(u32, u64)>, StoreError> {
+    let stored = row::get::<StoredParcel>(store, &key::parcel(number))?;
+    Ok(stored.and_then(|stored| stored.via).map(|via| (via.source, via.number)))
 }
 
 /// A relayed parcel with messages that have not reached their last partition yet.

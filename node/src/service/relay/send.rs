@@ -135,13 +135,25 @@ impl Service {
         }
         let new = || Arc::new(Semaphore::new(IN_FLIGHT_MAX));
         let turns = served.relays.turns.lock().entry(shard).or_insert_with(new).clone();
-        let turn = turns.acquire().await;
+        let mut turn = turns.acquire().await;
         if buggify("node/send/late") {
             sleep(10 * RETRY_MIN).await;
         }
-        let command = read::relay(&served.shard.state().read(), outbox, target, &numbers).unwrap_or_default();
+        let mut command =
+            read::relay(&served.shard.state().read(), outbox, target, &numbers).unwrap_or_default();
+        let mut ready = Ok(());
+        if outbox.cargo == Cargo::Joins {
+            served.mark_behind(outbox, &mut command.parcels);
+        } else if command.parcels.iter().any(|parcel| parcel.is_behind) {
+            drop(turn);
+            ready = self.hold_back(served, outbox, &mut command.parcels).await;
+            turn = turns.acquire().await;
+        }
         let end = command.parcels.last().map_or(0, Parcel::end);
-        let mut answer = self.deliver(command, Purpose::Store).await;
+        let mut answer = match ready {
+            Ok(()) => self.deliver(command, Purpose::Store).await,
+            Err(why) => Err(why),
+        };
         drop(turn);
         if buggify("node/send/lose_answer") {
             answer = Err("the answer was lost (injected fault)".into());

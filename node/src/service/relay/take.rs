@@ -21,7 +21,7 @@ use crate::shards::proposal::Urgency;
 pub enum Purpose {
     /// The target is to store its parcels.
     Store,
-    /// It only asks whether the first parcel would be taken.
+    /// It only asks whether the first parcel would be taken, or for the oldest one that waits.
     Probe,
     /// It asks which of these taken parcels have not reached their last partition.
     Follow(Vec<u64>),
@@ -59,6 +59,7 @@ impl Service {
         match purpose {
             Purpose::Store => self.take_relay(&served, command).await,
             Purpose::Probe if command.cargo() == Cargo::Joins => joins::answer(&served, &command).await,
+            Purpose::Probe if command.cargo() == Cargo::Placed => served.answer_oldest(&command).await,
             Purpose::Probe => probe::answer(shard, &command).await,
             Purpose::Follow(taken) => {
                 let (onward, _) = shard.read(|state| read::onward(state, &command, &taken)).await?;

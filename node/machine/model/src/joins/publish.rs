@@ -37,8 +37,10 @@ impl Naive {
     ) -> Result<(), Refusal> {
         let encoded = vec![Bytes::from(message.encode_to_vec())];
         let way = Way::to_first(&home.namespace, Cargo::Unplaced, queue);
+        let partitioning = self.queues.get(&path(&home.namespace, queue)).and_then(|it| it.partitioning);
+        let lacks_queue = |source| partitioning.is_none_or(|row| source >= row.count);
         let stored = match home.is_accepted {
-            true if self.has_outbox(&way) => None,
+            true if self.has_outbox(&way) || self.transit.behind.is_some_and(lacks_queue) => None,
             true => self.store_decided(home, queue, message).ok(),
             false if self.passes(&home.namespace, queue) => {
                 Some(self.pass(&home.namespace, queue, &encoded)?)

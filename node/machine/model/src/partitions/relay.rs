@@ -146,7 +146,10 @@ impl Naive {
         }
         if command.cargo() == Cargo::Joins {
             let join = Join::decode(messages[0].clone()).map_err(|_| invalid("parcels"))?;
-            return self.with_source(Source::Client, |own| own.take_join(namespace, &join)).map(|()| true);
+            self.transit.behind = parcel.is_behind.then_some(command.source);
+            let taken = self.with_source(Source::Client, |own| own.take_join(namespace, &join));
+            self.transit.behind = None;
+            return taken.map(|()| true);
         }
         if name.is_empty() {
             let (lengths, messages) = Publish::pack(messages);

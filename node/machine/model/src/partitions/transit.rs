@@ -117,6 +117,8 @@ pub struct Transit {
     pub(crate) placing: Placing,
     /// The message of a fan-in or an event is being published.
     pub(crate) is_joining: bool,
+    /// The source of the current step, if it still has earlier messages for the step's queue.
+    pub(crate) behind: Option<u32>,
     /// That message takes the place of its timer.
     pub(crate) replaces_timer: bool,
     /// Where the messages come from that are being stored.

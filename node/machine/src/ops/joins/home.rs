@@ -120,7 +120,7 @@ impl Home {
         let outbox = Transit { queue: queue.into(), cargo: Cargo::Unplaced.into(), ..self.outbox() };
         let is_behind = self.is_accepted && tx.rows.get(&key::transit(self.id, &outbox))?.is_some();
         let stored = match self.queue(&tx.rows, queue)? {
-            Some(id) if !is_behind => self.store(tx, id, &encoded),
+            Some(id) if !is_behind && !follows_unplaced(tx, id)? => self.store(tx, id, &encoded),
             None if !self.is_accepted && self.partition > 0 => {
                 let from = (self.id, self.namespace.as_str(), self.partition);
                 split::pass_to_first(tx, from, queue, encoded.messages()).map(|()| in_transit())
@@ -138,6 +138,12 @@ impl Home {
         self.published = Some(Placed { queue: queue.into(), positions, nth: 0 });
         Ok(())
     }
+}
+
+/// Whether a step is behind messages that its source could not place. Its message must not be placed first.
+fn follows_unplaced<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, Stop> {
+    let Some(via) = tx.sent.via.filter(|_| tx.sent.is_behind) else { return Ok(false) };
+    Ok(tx.queue(queue)?.partitioning.as_ref().is_none_or(|row| via.source >= row.count))
 }
 
 pub(super) fn in_transit() -> Vec<PositionRun> {

@@ -347,7 +347,11 @@ impl Run {
                 let numbers = Vec::from_iter(some.map(|one| one.numbers.start));
                 if !numbers.is_empty() {
                     let relay = read::relay(self.cluster.store(outbox.source), &outbox, target, &numbers);
-                    all.push(Flight { outbox: outbox.clone(), target, relay: relay.expect("memory works") });
+                    let mut relay = relay.expect("memory works");
+                    for parcel in &mut relay.parcels {
+                        parcel.is_behind = outbox.cargo == Cargo::Joins && parcel.number % 3 == 0;
+                    }
+                    all.push(Flight { outbox: outbox.clone(), target, relay });
                 }
             }
         }

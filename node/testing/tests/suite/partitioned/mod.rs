@@ -5,6 +5,7 @@
 mod admin;
 mod draining;
 mod flow;
+mod join_order;
 mod joins;
 mod outage;
 mod raising;
