@@ -51,7 +51,8 @@ async fn main() -> Result<(), Error> {
     let parked = Peek { state: Some(MessageState::Parked), ..Default::default() };
     for letter in client.queues().peek("invoices", &parked).await?.messages {
         let reason = letter.failures.last().map_or("", |failure| &failure.reason);
-        let (failures, customer) = (letter.failures.len(), String::from_utf8_lossy(&letter.meta.key));
+        let failures = letter.failures.len();
+        let customer = String::from_utf8_lossy(&letter.meta.key);
         println!("parked after {failures} failures: {customer}, {reason}");
     }
     // One will never be a customer; the other is one by now.

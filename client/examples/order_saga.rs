@@ -65,7 +65,8 @@ async fn main() -> Result<(), Error> {
         cancels.worker().start(|job| finish(job, "cancelled")),
     ];
     for (id, card) in [(1, "valid"), (2, "expired")] {
-        let (key, order) = (format!("order/{id}"), Order { id, card: card.into() });
+        let key = format!("order/{id}");
+        let order = Order { id, card: card.into() };
         client.transaction().put_json(&key, &"placed").publish(&reserves, order).commit().await?;
         if let Some(outcome) = client.kv().wait_until(&key, Duration::from_secs(20), is_over).await? {
             println!("order {id}: {}", outcome.json::<String>()?);

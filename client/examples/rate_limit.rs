@@ -34,7 +34,8 @@ async fn main() -> Result<(), Error> {
     }
     producer.close().await?;
 
-    let (begun, all) = (Instant::now(), CancellationToken::new());
+    let begun = Instant::now();
+    let all = CancellationToken::new();
     let call = |_: Job<u32>| {
         let all = all.clone();
         async move {

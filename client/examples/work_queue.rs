@@ -40,9 +40,11 @@ async fn main() -> Result<(), Error> {
     }
     producer.close().await?;
 
-    let (resized, all) = (Arc::new(AtomicU64::new(0)), CancellationToken::new());
+    let resized = Arc::new(AtomicU64::new(0));
+    let all = CancellationToken::new();
     let resize = |job: Job<Photo>| {
-        let (resized, all) = (resized.clone(), all.clone());
+        let resized = resized.clone();
+        let all = all.clone();
         async move {
             tokio::time::sleep(Duration::from_millis(20)).await; // the work
             if job.value.id == 4 && job.attempt == 1 {

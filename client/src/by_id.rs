@@ -80,7 +80,8 @@ impl Client {
         delivery: &Delivery<T>,
         progress: &impl Serialize,
     ) -> Result<(), Error> {
-        let (place, report) = (delivery.place(), crate::json::encode(progress).map_err(Error::Encode)?);
+        let place = delivery.place();
+        let report = crate::json::encode(progress).map_err(Error::Encode)?;
         let Some(renewal) = delivery.renewal() else { return Ok(()) };
         let mut transaction = self.transaction();
         transaction.jobs.clear();
@@ -93,7 +94,8 @@ impl Client {
             delay_ms: renewal.as_millis() as u64,
             ..v1::SettleRange::default()
         };
-        let (queue, subscription) = (place.queue.clone(), place.subscription.clone());
+        let queue = place.queue.clone();
+        let subscription = place.subscription.clone();
         transaction.parts.settle.push(v1::SettleLease {
             queue,
             subscription,

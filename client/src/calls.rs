@@ -179,7 +179,8 @@ impl Call {
     async fn send(&self, channel: Channel) -> Result<Bytes, Status> {
         let mut grpc = Grpc::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         grpc.ready().await.map_err(|error| Status::unknown(format!("the channel is not ready: {error}")))?;
-        let (request, path) = (Request::new(self.request.clone()), PathAndQuery::from_static(self.path));
+        let request = Request::new(self.request.clone());
+        let path = PathAndQuery::from_static(self.path);
         Ok(grpc.unary(request, path, Encoded).await?.into_inner())
     }
 }

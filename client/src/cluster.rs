@@ -250,7 +250,8 @@ impl Cluster {
     /// # Errors
     /// Same as [`compact`](Self::compact).
     pub async fn scrub(&self, name: &str, bytes_per_second: Option<u64>) -> Result<u64, Error> {
-        let (id, bytes_per_second) = (self.calls.router.random().next_u64(), bytes_per_second.unwrap_or(0));
+        let id = self.calls.router.random().next_u64();
+        let bytes_per_second = bytes_per_second.unwrap_or(0);
         let request = v1::ScrubRequest { name: name.to_owned(), id, bytes_per_second };
         loop {
             let answer = self.calls.read_anywhere(request.clone()).await?;
@@ -279,7 +280,8 @@ impl Cluster {
     /// # Errors
     /// [`Error::Refused`] with reason `PERMISSION_DENIED`; [`Error::NoLeader`].
     pub async fn audit(&self, since_ms: u64, user: Option<&str>) -> Result<Vec<Act>, Error> {
-        let (mut found, mut from) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut from = 0;
         loop {
             let user = user.unwrap_or_default().to_owned();
             let request = v1::AuditRequest { since_ms, user, from, limit: 0 };

@@ -216,7 +216,8 @@ impl Copying {
         }
         (self.copied, self.missed) = Default::default();
         let mut run = Run::open(self).await?;
-        let (mut stop, calls) = (pin!(stop), self.core.calls.clone());
+        let mut stop = pin!(stop);
+        let calls = self.core.calls.clone();
         let partitions = match self.copy(&mut run, calls.clone(), stop.as_mut()).await {
             Err(error) => error.partitions().ok_or(error)?,
             done => return done,
@@ -308,7 +309,9 @@ impl Run {
 
     /// What is not copied yet, up to the end of now.
     fn reader(&mut self, copying: &Copying, source: Caller) -> Log {
-        (self.partition, self.batch, self.batch_bytes) = (source.bound().unwrap_or(0), Vec::new(), 0);
+        self.partition = source.bound().unwrap_or(0);
+        self.batch = Vec::new();
+        self.batch_bytes = 0;
         let start = match *self.progress.of(self.partition) {
             0 => copying.since.map_or(Start::Earliest, Start::Time),
             position => Start::Position(position + 1),

@@ -143,7 +143,8 @@ impl Kv {
     /// # Errors
     /// Those of [`Kv::list`], and [`Error::Unknown`]. Some keys may be deleted then; repeat the call.
     pub async fn delete_prefix(&self, prefix: &str) -> Result<u64, Error> {
-        let (mut deleted, mut after) = (0, String::new());
+        let mut deleted = 0;
+        let mut after = String::new();
         loop {
             let (mut entries, more) = self.list(prefix, &after).await?;
             after = entries.last().map_or(after, |last| last.key.clone());
@@ -151,7 +152,8 @@ impl Kv {
             let batches = entries.chunks(TRANSACTION_PARTS_MAX).map(|batch| {
                 let delete =
                     |one: &KvEntry| v1::Put { key: one.key.clone(), delete: true, ..Default::default() };
-                let (namespace, put) = (self.calls.namespace(), batch.iter().map(delete).collect());
+                let namespace = self.calls.namespace();
+                let put = batch.iter().map(delete).collect();
                 self.calls.change(v1::TransactRequest { namespace, put, ..Default::default() })
             });
             futures::future::try_join_all(batches).await?;

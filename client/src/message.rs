@@ -240,7 +240,8 @@ impl Encoder {
             self.chunk.split().freeze()
         };
         message.headers.clear();
-        (message.key, message.body) = (Bytes::new(), Bytes::new());
+        message.key = Bytes::new();
+        message.body = Bytes::new();
         encoded
     }
 }
@@ -253,7 +254,8 @@ pub(crate) fn decode(encoded: Bytes) -> Result<(Meta, Bytes, String), prost::Dec
 /// [`decode`] for a message that is still to be published, and so keeps its explicit partition.
 pub(crate) fn decode_outgoing(encoded: Bytes) -> Result<(Meta, Bytes, String), prost::DecodeError> {
     let message = v1::Message::decode(encoded)?;
-    let (partition, mut decoded) = (message.partition, from_wire(message));
+    let partition = message.partition;
+    let mut decoded = from_wire(message);
     if partition.is_some() {
         decoded.0.set_partition(partition);
     }

@@ -48,7 +48,8 @@ pub struct Moving {
 
 impl Moving {
     pub(crate) fn new(core: Core, from: &str, to: &str) -> Self {
-        let (from, to) = (from.to_owned(), to.to_owned());
+        let from = from.to_owned();
+        let to = to.to_owned();
         Self { core, from, subscription: String::new(), to, which: Selector::default(), body: None, moved: 0 }
     }
 
@@ -100,7 +101,9 @@ impl Moving {
     /// Moves those of an unpartitioned queue, or of one partition.
     async fn run_in(&mut self, core: Core, has_priorities: bool) -> Result<(), Error> {
         let queues = Queues::new(core.calls.clone());
-        let (mut from, mut batch, mut bytes) = (0, Vec::new(), 0);
+        let mut from = 0;
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         loop {
             let page = queues.parked(&self.from, &self.subscription, &self.which, from).await?;
             for mut message in page.messages.into_iter().filter(|message| !message.with_key) {

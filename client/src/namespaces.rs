@@ -192,7 +192,9 @@ impl Namespaces {
     /// [`Error::OutOfTime`] if none was added within the client's timeout; [`Error::NoLeader`];
     /// [`Error::Unknown`]. The partitions that were added remain.
     pub async fn add_partitions(&self, name: &str, partitions: u32, shards: u32) -> Result<(), Error> {
-        let (mut reached, mut deadline, mut backoff) = (0, self.calls.deadline(), Backoff::new());
+        let mut reached = 0;
+        let mut deadline = self.calls.deadline();
+        let mut backoff = Backoff::new();
         loop {
             let request = v1::AddPartitionsRequest { name: name.to_owned(), partitions, shards };
             match self.calls.change_slowly(request).await?.partitions {
@@ -234,7 +236,8 @@ impl Namespaces {
     /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`, `REVISION_CHANGED` or `PERMISSION_DENIED`;
     /// [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn update(&self, name: &str, quotas: Quotas, revision: Option<u64>) -> Result<u64, Error> {
-        let (name, revision) = (name.to_owned(), revision.unwrap_or(0));
+        let name = name.to_owned();
+        let revision = revision.unwrap_or(0);
         let request = v1::UpdateNamespaceRequest { name, quotas: Some(to_wire(quotas)), revision };
         Ok(self.calls.change(request).await?.revision)
     }

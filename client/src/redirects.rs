@@ -42,7 +42,8 @@ impl Redirects {
 
     /// Whether the caller should try the unreachable leader now.
     pub(crate) fn take_probe(&self) -> bool {
-        let (mut unreachable, now) = (self.0.lock(), Instant::now());
+        let mut unreachable = self.0.lock();
+        let now = Instant::now();
         let due = unreachable.as_mut().filter(|known| known.probe_at <= now);
         due.map(|known| known.probe_at = now + PROBE_INTERVAL).is_some()
     }

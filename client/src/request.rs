@@ -210,7 +210,8 @@ impl Transaction {
     pub fn reply<T>(self, delivery: &Delivery<T>, answer: &impl Serialize) -> Self {
         let mut acked = if self.acks(delivery) { self } else { self.ack(delivery) };
         let Some(key) = delivery.reply_to() else { return acked };
-        let (there, here) = (delivery.reply_partition(), delivery.partition().unwrap_or(0));
+        let there = delivery.reply_partition();
+        let here = delivery.partition().unwrap_or(0);
         if there != here && acked.spoilt.is_none() {
             acked.spoilt = Some(cross(
                 format!("the requester waits in partition {there}, but the request is in partition {here}"),

@@ -90,7 +90,8 @@ impl Router {
         F: Fn(Channel, Link) -> Fut,
         Fut: Future<Output = Result<T, Status>>,
     {
-        let (mut backoff, mut maybe_applied) = (None, false);
+        let mut backoff = None;
+        let mut maybe_applied = false;
         loop {
             let failed = match self.current().call(deadline, patience, &attempt).await {
                 Ok(led) => {

@@ -155,7 +155,8 @@ impl Schedules {
     }
 
     async fn all(&self) -> Result<Vec<v1::Schedule>, Error> {
-        let (mut found, mut after) = (Vec::new(), String::new());
+        let mut found = Vec::new();
+        let mut after = String::new();
         loop {
             let request = v1::ListSchedulesRequest { namespace: self.calls.namespace(), after };
             let page = self.calls.read(request).await?;

@@ -35,7 +35,8 @@ pub(crate) fn in_transit(status: &Status) -> Option<Error> {
 fn refusal_of(status: &Status) -> Option<Refusal> {
     let info = status.get_details_error_info().filter(|info| info.domain == quorate_proto::ERROR_DOMAIN)?;
     let mut details: Details = info.metadata.into_iter().collect();
-    let (action, retry) = (details.take("action"), details.take("retry"));
+    let action = details.take("action");
+    let retry = details.take("retry");
     Some(Refusal {
         reason: Reason::from_wire(&info.reason),
         message: status.message().to_owned(),
@@ -48,7 +49,8 @@ fn refusal_of(status: &Status) -> Option<Refusal> {
 
 /// What a transaction needed, from the details of a status.
 fn unmet(details: &Details) -> Option<Unmet> {
-    let (nth, found) = (details.get("nth")?.parse().ok()?, details.get("found")?);
+    let nth = details.get("nth")?.parse().ok()?;
+    let found = details.get("found")?;
     let found = found.parse().ok()?;
     match details.get("part")? {
         "require" => Some(Unmet::Require { nth, found }),

@@ -107,7 +107,8 @@ impl Subscriptions {
     /// Same as [`Subscriptions::list`].
     pub async fn options(&self) -> Result<BTreeMap<String, SubscriptionOptions>, Error> {
         let ask = |calls: Caller| async move {
-            let (namespace, queue) = (calls.namespace(), self.queue.clone());
+            let namespace = calls.namespace();
+            let queue = self.queue.clone();
             calls.read(v1::ListSubscriptionsRequest { namespace, queue }).await
         };
         let listed = match ask(self.calls.clone()).await {

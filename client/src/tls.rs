@@ -75,7 +75,8 @@ struct Encrypted {
 
 impl Connector for Encrypted {
     fn connect(&self, host: &str, port: u16) -> BoxFuture<'static, io::Result<BoxedIo>> {
-        let (connecting, shaking) = (self.over.connect(host, port), Arc::clone(&self.shaking));
+        let connecting = self.over.connect(host, port);
+        let shaking = Arc::clone(&self.shaking);
         let host = host.to_owned();
         Box::pin(async move { Ok(Box::new(shaking.connect(&host, connecting.await?).await?) as BoxedIo) })
     }

@@ -315,7 +315,9 @@ impl Users {
         ttl: Option<Duration>,
     ) -> Result<(), Error> {
         let credentials = Some(Given::Token(token.as_str().into()));
-        let (user, token, ttl_ms) = (user.to_owned(), Some(token.to_wire(name)), millis("ttl", ttl)?);
+        let user = user.to_owned();
+        let token = Some(token.to_wire(name));
+        let ttl_ms = millis("ttl", ttl)?;
         self.calls.register(v1::CreateTokenRequest { user, token, ttl_ms }, credentials).await
     }
 

@@ -265,7 +265,8 @@ impl Config {
         let invalid = |key, problem: String| Err(Invalid { key, problem });
         let mib = |bytes: u64| format!("{}MiB", bytes >> 20);
         if !(MAP_BYTES_MIN..=MAP_BYTES_MAX).contains(&self.map_bytes_max) {
-            let (least, most) = (mib(MAP_BYTES_MIN), MAP_BYTES_MAX >> 30);
+            let least = mib(MAP_BYTES_MIN);
+            let most = MAP_BYTES_MAX >> 30;
             return invalid("map-bytes-max", format!("must be from {least} to {most}GiB"));
         }
         if self.disk_reserve_bytes < DISK_RESERVE_BYTES_MIN {
@@ -286,9 +287,11 @@ impl Config {
                 format!("must be at least {least}ms, or normal disk writes would count as stalls"),
             );
         }
-        let (heartbeat_ms, least_ms) = (self.raft.heartbeat_ms, self.raft.election_ms_min);
+        let heartbeat_ms = self.raft.heartbeat_ms;
+        let least_ms = self.raft.election_ms_min;
         if !ELECTION_TIMEOUT_MS.contains(&self.raft.election_ms_max) {
-            let (least, most) = (ELECTION_TIMEOUT_MS.start(), ELECTION_TIMEOUT_MS.end() / 1000);
+            let least = ELECTION_TIMEOUT_MS.start();
+            let most = ELECTION_TIMEOUT_MS.end() / 1000;
             return invalid("election-timeout", format!("must be from {least}ms to {most}s"));
         }
         if heartbeat_ms == quorate_raft::Settings::default().heartbeat_ms && heartbeat_ms >= least_ms {
@@ -317,7 +320,8 @@ impl Config {
         if volume.total_bytes == 0 || self.disk_reserve_bytes < volume.total_bytes {
             return Ok(()); // one that does not say how large it is admits nothing until it does
         }
-        let (reserve, total) = (self.disk_reserve_bytes >> 20, volume.total_bytes >> 20);
+        let reserve = self.disk_reserve_bytes >> 20;
+        let total = volume.total_bytes >> 20;
         let problem = format!(
             "is {reserve}MiB, but the data directory's disk is only {total}MiB, so every publish would be \
              rejected; lower the reserve or use a larger disk"

@@ -35,7 +35,8 @@ pub(crate) fn raft_settings(config: &Config, shard: ShardId) -> quorate_raft::Se
 }
 
 pub(crate) fn log_options(config: &Config, parts: &Components, shard: ShardId) -> LogOptions {
-    let (defaults, share) = (LogOptions::default(), buffer_parts(shard));
+    let defaults = LogOptions::default();
+    let share = buffer_parts(shard);
     let log_bytes = raft_settings(config, shard).log_bytes_max.min(config.map_bytes_max / 4);
     let segment = SegmentSize::of(log_bytes);
     LogOptions {
@@ -100,7 +101,9 @@ pub(crate) async fn open_aside(
     dir: &DataDir,
     shard: ShardId,
 ) -> Result<Files, Error> {
-    let (config, own, dir) = (config.clone(), parts.clone(), dir.clone());
+    let config = config.clone();
+    let own = parts.clone();
+    let dir = dir.clone();
     on_disk_thread(parts, async move { open(&config, &own, &dir, shard).await }).await
 }
 

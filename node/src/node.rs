@@ -116,14 +116,17 @@ impl Node {
         };
         let identity = resolve_identity(&config, &parts, &dir, &started, &formation, &mut adoptions).await?;
         let Started { place, service, peer_api, stop, .. } = &started;
-        let (place, service, peer_api, stop) =
-            (place.clone(), service.clone(), peer_api.clone(), stop.clone());
+        let place = place.clone();
+        let service = service.clone();
+        let peer_api = peer_api.clone();
+        let stop = stop.clone();
         let base = Base { config, parts, place, service, peer_api, stop };
         let me = base.member(FIRST, identity);
         base.peer_api.set_identity(me.clone());
         let directory = base.service.directory().clone();
         directory.set_identity(me.clone());
-        let (mut tasks, end) = (Vec::new(), End::default());
+        let mut tasks = Vec::new();
+        let end = End::default();
         let first = if directory.is_data_node() {
             tasks.push(until(&base.stop, cluster::redirect_joins(directory.clone(), inbox)));
             None
@@ -301,7 +304,8 @@ async fn listen_and_serve(
         peer_addr: config.advertised_peer_addr(peer_port).unwrap_or_default(),
         client_addr: config.advertised_client_addr(port),
     };
-    let (draining, stop) = (CancellationToken::new(), CancellationToken::new());
+    let draining = CancellationToken::new();
+    let stop = CancellationToken::new();
     let admission = Admission::new(&config.admission());
     let random = parts.random.clone();
     let jwt = config.jwt.clone().map(Jwt::new).transpose();
@@ -468,8 +472,10 @@ async fn start_first(
 }
 
 fn directory_of(config: &Config, parts: &Components, peer_api: PeerApi) -> Directory {
-    let (disk, clock) = (parts.disk.clone(), parts.clock.clone());
-    let (path, reserve) = (config.data_dir.clone(), config.disk_reserve_bytes);
+    let disk = parts.disk.clone();
+    let clock = parts.clock.clone();
+    let path = config.data_dir.clone();
+    let reserve = config.disk_reserve_bytes;
     Directory::new(Setup {
         settings: config.sharding.clone(),
         seeds: config.seeds(),

@@ -40,7 +40,8 @@ pub(crate) async fn start(
     let of_clients = Slots::new("clients", config.client_connections_max);
     let of_peers = Slots::new("peers", PEER_CONNECTIONS_MAX);
     let of_http = Slots::new("http", HTTP_CONNECTIONS_MAX);
-    let (clients_max, spare) = (config.client_connections_max, config.spare_descriptors);
+    let clients_max = config.client_connections_max;
+    let spare = config.spare_descriptors;
     let budget = Budget { clients: of_clients.clone(), peers: of_peers.clone(), clients_max, spare };
     let forwarder = Forwarder::new(service.clone(), ports.peers.clone(), of_clients.clone());
     let api = Api::new(service.clone());

@@ -52,7 +52,8 @@ impl Ports {
         }
         let wrong = |key| move |e: quorate_tls::Error| Invalid { key, problem: e.to_string() };
         let cluster = cluster_of(config, tls)?;
-        let (identity, ca) = (&tls.identity, &tls.peer_ca);
+        let identity = &tls.identity;
+        let ca = &tls.peer_ca;
         // Each step adds one file to those before it, so that an error names the right setting.
         let for_clients =
             |ca, protocol| Acceptor::for_clients(identity.clone(), ca, cluster.clone(), protocol);
@@ -106,7 +107,8 @@ impl Transport for Served {
     }
 
     fn listen(&self, addr: String) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {
-        let (listening, acceptor) = (self.over.listen(addr), Arc::clone(&self.acceptor));
+        let listening = self.over.listen(addr);
+        let acceptor = Arc::clone(&self.acceptor);
         Box::pin(
             async move { Ok(Box::new(Handshakes::new(listening.await?, acceptor)) as Box<dyn Listener>) },
         )
@@ -122,7 +124,8 @@ struct Mutual {
 impl Transport for Mutual {
     fn connect(&self, addr: String) -> BoxFuture<'static, io::Result<BoxedIo>> {
         let host = split_addr(&addr).map_or("", |(host, _)| host).trim_matches(['[', ']']).to_owned();
-        let (connecting, connector) = (self.served.over.connect(addr), Arc::clone(&self.connector));
+        let connecting = self.served.over.connect(addr);
+        let connector = Arc::clone(&self.connector);
         Box::pin(async move { Ok(Box::new(connector.connect(&host, connecting.await?).await?) as BoxedIo) })
     }
 
@@ -147,7 +150,8 @@ struct Handshakes {
 
 impl Handshakes {
     fn new(listener: Box<dyn Listener>, acceptor: Arc<Acceptor>) -> Self {
-        let (under_way, aborts) = (FuturesUnordered::new(), BTreeMap::new());
+        let under_way = FuturesUnordered::new();
+        let aborts = BTreeMap::new();
         Self { listener, acceptor, under_way, aborts, last: 0, failed: 0, told: None }
     }
 
@@ -158,7 +162,8 @@ impl Handshakes {
             oldest.abort();
         }
         self.last += 1;
-        let (number, acceptor) = (self.last, Arc::clone(&self.acceptor));
+        let number = self.last;
+        let acceptor = Arc::clone(&self.acceptor);
         let (shaking, abort) = abortable(async move {
             let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(io)).await;
             Ok(Box::new(shaken.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??) as BoxedIo)

@@ -137,7 +137,8 @@ fn next_of(step: usize) -> &'static str {
 
 /// One step of an order, all or nothing: the worker commits it with the acknowledgement.
 async fn take_whole(job: &Job<Order>, step: usize) -> Result<Transaction, Error> {
-    let (client, id) = (job.client(), job.value.id);
+    let client = job.client();
+    let id = job.value.id;
     let key = format!("order/{id}");
     let known = client.kv().get_all(&[key.as_str(), "stock"]).await?;
     let transaction = job
@@ -155,7 +156,8 @@ async fn take_whole(job: &Job<Order>, step: usize) -> Result<Transaction, Error>
 
 /// The same in pieces, with everything that can happen in between; then it is acknowledged.
 async fn take_apart(job: &Job<Order>, step: usize) -> Result<(), Error> {
-    let (client, id) = (job.client(), job.value.id);
+    let client = job.client();
+    let id = job.value.id;
     if step == 0 {
         let stock = client.kv().get("stock").await?.ok_or(Error::Closed("stock"))?;
         let left = stock.json::<u64>()? - 1;
@@ -176,7 +178,8 @@ async fn audit(context: Context) -> Result<(), String> {
         async move { patiently(|| async { client.queues().stat(queue, "").await }).await.length }
     };
     loop {
-        let (mut under_way, shipped) = (0, length(END).await);
+        let mut under_way = 0;
+        let shipped = length(END).await;
         for step in STEPS {
             under_way += length(step).await;
         }

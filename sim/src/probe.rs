@@ -224,7 +224,8 @@ impl Probe for Points {
     }
 
     fn spend(&self) -> Duration {
-        let (rows, bytes) = (self.costs.rows.take(), self.costs.bytes.take());
+        let rows = self.costs.rows.take();
+        let bytes = self.costs.bytes.take();
         let Some(here) = self.costs.here() else { return Duration::ZERO };
         let cost = ROW_COST * u32::try_from(rows).unwrap_or(u32::MAX)
             + KILOBYTE_COST * u32::try_from(bytes / 1000).unwrap_or(u32::MAX);

@@ -60,7 +60,8 @@ impl Rng {
 
     /// Returns a roughly log-uniform number between `low` and `high`. `low` must be at least 1.
     pub fn magnitude(&mut self, low: u64, high: u64) -> u64 {
-        let (mut top, mut steps) = (low, 0);
+        let mut top = low;
+        let mut steps = 0;
         while top < high {
             top = top.saturating_mul(2);
             steps += 1;

@@ -12,7 +12,8 @@ pub(crate) fn shrink<T: Clone + PartialEq, E>(
         for chunk in kept.clone().chunks(part) {
             let fewer: Vec<T> = kept.iter().filter(|one| !chunk.contains(one)).cloned().collect();
             if fails(&fewer)? {
-                (kept, has_removed) = (fewer, true);
+                kept = fewer;
+                has_removed = true;
             }
         }
         part = if has_removed { part.min(kept.len()) } else { part / 2 };

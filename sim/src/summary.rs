@@ -170,7 +170,8 @@ impl Summary {
         let safety = violations.iter().find(|v| v.sort == Sort::Safety);
         let Some(first) = safety.or_else(|| violations.first()) else {
             if shortfall.is_some() {
-                (self.verdict, self.reason) = (Verdict::Unjudged, shortfall);
+                self.verdict = Verdict::Unjudged;
+                self.reason = shortfall;
             }
             return;
         };
@@ -213,7 +214,9 @@ mod tests {
         };
         assert_eq!(judged(&[], None).0, Verdict::Clean);
         assert_eq!(judged(&[], Some("no read")), (Verdict::Unjudged, "no read".into()));
-        let (sort, what, at) = (Sort::Liveness, "late".to_owned(), Duration::ZERO);
+        let sort = Sort::Liveness;
+        let what = "late".to_owned();
+        let at = Duration::ZERO;
         let late = Violation { sort, promise: "P8", check: "drain", what, at };
         assert_eq!(judged(&[late], Some("no read")).0, Verdict::Liveness);
     }

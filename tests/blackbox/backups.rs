@@ -53,11 +53,14 @@ fn backup_taken_under_load_restores_a_consistent_state() {
         cluster.quorate(&["queue", "create", name]).ok();
     }
     ballast(&cluster, 2);
-    let (runtime, acknowledged, file) = (runtime(), Arc::<AtomicU64>::default(), cluster.path("backup"));
+    let runtime = runtime();
+    let acknowledged = Arc::<AtomicU64>::default();
+    let file = cluster.path("backup");
     let load = runtime.spawn(count(cluster.client(s(30)), acknowledged.clone()));
     let reach =
         |n| until("load", s(60), || Some(acknowledged.load(Ordering::SeqCst)).filter(|now| *now >= n));
-    let (before, began) = (reach(100), Instant::now());
+    let before = reach(100);
+    let began = Instant::now();
     let made = cluster.json(&["cluster", "backup", &file, "--rate", "512KiB"]);
     assert!(began.elapsed() > s(3), "the rate is kept");
     assert_eq!(made, cluster.json(&["backup", "verify", &file]));
@@ -71,7 +74,8 @@ fn backup_taken_under_load_restores_a_consistent_state() {
     let mut given = numbers(&cluster);
     for (first, file) in [(1, &file), (0, &newer), (0, &file)] {
         cluster.destroy();
-        let (name, dir) = (cluster.nodes()[first].name.clone(), dir_of(&cluster, first));
+        let name = cluster.nodes()[first].name.clone();
+        let dir = dir_of(&cluster, first);
         let restored = cluster.json(&["cluster", "restore", file, "--name", &name, "--data-dir", &dir]);
         assert!(
             restored["former_cluster_id"] == made["cluster_id"]
@@ -104,7 +108,8 @@ fn backup_taken_under_load_restores_a_consistent_state() {
 fn failed_backup_or_restore_never_looks_complete() {
     let mut cluster = Cluster::start(1, &[]);
     ballast(&cluster, 6);
-    let (file, dir) = (cluster.path("backup"), dir_of(&cluster, 0));
+    let file = cluster.path("backup");
+    let dir = dir_of(&cluster, 0);
     cluster.quorate(&["cluster", "backup", &file]).ok();
     cluster.quorate(&["cluster", "backup", &dir]).fails(1, &["not a regular file"]);
     let whole = fs::read(&file).expect("the backup");
@@ -145,7 +150,8 @@ fn failed_backup_or_restore_never_looks_complete() {
 fn point_in_time_restore_replays_the_log_up_to_a_given_index_or_time() {
     let mut cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
-    let (file, former) = (cluster.path("backup"), cluster.path("former"));
+    let file = cluster.path("backup");
+    let former = cluster.path("former");
     cluster.quorate(&["cluster", "backup", &file]).ok();
     cluster.quorate(&["publish", "q", "one"]).ok();
     let time = cluster.json(&["read", "q"])["published_at"].as_str().expect("a time").to_owned();
@@ -180,7 +186,8 @@ fn point_in_time_restore_replays_the_log_up_to_a_given_index_or_time() {
 #[ignore = "full tier: needs an S3 server"]
 fn new_cluster_starts_from_a_scheduled_s3_backup() {
     let flags = ["--backup-to", "s3://backups/daily", "--backup-every", "3s", "--backup-keep", "2"];
-    let (mut cluster, s3) = (Cluster::prepare(3, &flags), S3::start());
+    let mut cluster = Cluster::prepare(3, &flags);
+    let s3 = S3::start();
     (0..3).for_each(|index| cluster.node(index).set_env(s3.env()));
     cluster.start_all();
     ballast(&cluster, 9); // more than one part

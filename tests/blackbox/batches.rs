@@ -37,7 +37,8 @@ fn failed_batch_is_retried_one_message_at_a_time() {
     runtime().block_on(async {
         for order in [DeliveryOrder::None, DeliveryOrder::Total] {
             with_numbers(&client, order, 1..=20).await;
-            let (calls, (stop, stopped)) = (Calls::default(), oneshot::channel::<()>());
+            let calls = Calls::default();
+            let (stop, stopped) = oneshot::channel::<()>();
             let noted = calls.clone();
             let worker = client.queue::<u64>("numbers").worker().batches(10, Duration::from_millis(200));
             let handler = move |jobs: Vec<Job<u64>>| {

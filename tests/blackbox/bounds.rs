@@ -101,7 +101,8 @@ fn stalled_consumer_uses_bounded_client_and_server_memory() {
         let moved = || if auto_ack { cluster.stat(queue, "length") } else { cluster.stat(queue, "leased") };
         handing_out(&cluster, queue);
         stands_still("the consumer to be stuck", moved);
-        let (grown, own) = (anonymous(node).saturating_sub(before), anonymous(stuck.0.id()));
+        let grown = anonymous(node).saturating_sub(before);
+        let own = anonymous(stuck.0.id());
         println!(
             "{queue}: the node has {} MiB, {} MiB more than before; the consumer {} MiB",
             anonymous(node) / MIB,
@@ -158,7 +159,8 @@ fn one_large_message(
     compression: Compression,
 ) -> (Cluster, u64, QueuesClient<Channel>, wire::ReadRequest) {
     let cluster = Cluster::start(1, &[]);
-    let (client, address) = (cluster.client(s(60)), format!("http://{}", cluster.nodes()[0].client_addr));
+    let client = cluster.client(s(60));
+    let address = format!("http://{}", cluster.nodes()[0].client_addr);
     let channel = runtime.block_on(async {
         client.queues().create("q", SubscriptionSettings::default()).await.expect("a queue");
         client.queues().set_compression("q", compression).await.expect("a queue");
@@ -250,7 +252,8 @@ where
     let address = format!("http://{}", cluster.nodes()[0].client_addr);
     let _idle = runtime.block_on(async {
         let channel = Channel::from_shared(address).expect("an address");
-        let (mut channel, mut idle) = (channel.connect().await.expect("a connection"), Vec::new());
+        let mut channel = channel.connect().await.expect("a connection");
+        let mut idle = Vec::new();
         for nth in 0..READERS {
             let response = call_padded(&mut channel, path, &first(nth).encode_to_vec(), LARGE).await;
             idle.push(response.expect("a response"));
@@ -264,7 +267,8 @@ where
 #[test]
 fn idle_publish_streams_do_not_keep_the_memory_of_a_large_request() {
     assert_idle_request_streams_are_small("/quorate.v1.Producer/Publish", |nth| {
-        let (session, holder) = (format!("{nth:016}"), format!("{nth:016}").into());
+        let session = format!("{nth:016}");
+        let holder = format!("{nth:016}").into();
         let open = wire::OpenProducer { session, holder, ..Default::default() };
         wire::PublishRequest { request: Some(wire::publish_request::Request::Open(open)) }
     });

@@ -21,7 +21,8 @@ fn suffer(cluster: &mut Cluster, load: Load, faults: &[Fault<'_>]) {
     let rounds = std::env::var("CHAOS_ROUNDS").map_or(faults.len(), |text| text.parse().expect("a number"));
     let mut gaps = BTreeMap::<_, Vec<Duration>>::new();
     for round in 0..rounds {
-        let (kind, leads) = (round % faults.len(), (round / faults.len()).is_multiple_of(2));
+        let kind = round % faults.len();
+        let leads = (round / faults.len()).is_multiple_of(2);
         // The term depends on how the elections so far went, which is chance enough.
         let leader = cluster.leader();
         let victim =
@@ -49,7 +50,8 @@ fn suffer(cluster: &mut Cluster, load: Load, faults: &[Fault<'_>]) {
 #[test]
 #[ignore = "full tier: chaos, needs root"]
 fn guarantees_hold_under_process_and_disk_faults() {
-    let (volumes, mut cluster) = ([192; 3].map(SmallVolume::mount), Cluster::prepare(3, &FLAGS));
+    let volumes = [192; 3].map(SmallVolume::mount);
+    let mut cluster = Cluster::prepare(3, &FLAGS);
     (0..3).for_each(|node| cluster.node(node).data_dir = volumes[node].path().join("data"));
     cluster.start_all();
     // Each node moves between two hosts. Clients know both, as they would know a name.
@@ -83,7 +85,8 @@ fn guarantees_hold_under_process_and_disk_faults() {
         ("other address", &|cluster, victim| {
             cluster.kill(victim);
             let Node { client_addr, peer_addr, .. } = cluster.node(victim);
-            (*client_addr, *peer_addr) = (elsewhere(client_addr), elsewhere(peer_addr));
+            *client_addr = elsewhere(client_addr);
+            *peer_addr = elsewhere(peer_addr);
             cluster.set_flags(&FLAGS);
             cluster.restart(victim);
         }),
@@ -97,8 +100,10 @@ fn guarantees_hold_under_network_faults() {
     Network::around(|network| {
         let mut cluster = Cluster::prepare(3, &[]);
         for host in 0..3 {
-            let (node, address) = (cluster.node(host), network::address(host));
-            (node.client_addr, node.peer_addr) = (format!("{address}:7400"), format!("{address}:7401"));
+            let node = cluster.node(host);
+            let address = network::address(host);
+            node.client_addr = format!("{address}:7400");
+            node.peer_addr = format!("{address}:7401");
             node.set_program(&["nsenter", &network.option(host), QUORATE]);
         }
         cluster.set_flags(&FLAGS);

@@ -9,8 +9,8 @@ use crate::harness::{Cluster, runtime};
 
 fn create(namespace: &str, key: &str) -> v1::TransactRequest {
     let absent = v1::require::Condition::Version(v1::RequireVersion { key: key.into(), version: 0 });
-    let (require, put) =
-        (v1::Require { condition: Some(absent) }, v1::Put { key: key.into(), ..Default::default() });
+    let require = v1::Require { condition: Some(absent) };
+    let put = v1::Put { key: key.into(), ..Default::default() };
     v1::TransactRequest {
         namespace: namespace.into(),
         require: vec![require],

@@ -23,8 +23,8 @@ pub fn unpack(how: &str, dir: &Path) -> PathBuf {
 }
 
 fn convert(cluster: &Cluster, nodes: &[&str], flags: &[&str]) -> crate::harness::Output {
-    let (from, to): (Vec<String>, _) =
-        (nodes.iter().map(|node| cluster.path(&format!("old/{node}"))).collect(), cluster.path("n1"));
+    let from: Vec<String> = nodes.iter().map(|node| cluster.path(&format!("old/{node}"))).collect();
+    let to = cluster.path("n1");
     let from: Vec<&str> = from.iter().map(String::as_str).collect();
     cluster.quorate(&[&["cluster", "convert", "--data-dir", &to], &from[..], flags].concat())
 }
@@ -107,8 +107,8 @@ fn requests_in_the_style_of_legacy_clients_still_work() {
             |request| requests.unbounded_send(v1::ReceiveRequest { request: Some(request) }).expect("open");
         let session = vec![1; 16].into();
         send(Request::Attach(v1::Attach { queue: "q".into(), session, credit: 4096, ..Default::default() }));
-        let (mut responses, mut ranges) =
-            (consumer.receive(stream).await.expect("a stream").into_inner(), Vec::new());
+        let mut responses = consumer.receive(stream).await.expect("a stream").into_inner();
+        let mut ranges = Vec::new();
         loop {
             match responses.message().await.expect("no error").and_then(|one| one.response) {
                 Some(Response::Deliveries(batch)) => {

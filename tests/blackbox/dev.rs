@@ -12,7 +12,8 @@ fn curl(url: &str) -> String {
 
 #[test]
 fn version_flag_and_metrics_report_the_same_git_commit_and_format_versions() {
-    let (commit, formats) = (env!("QUORATE_BUILD_COMMIT"), format!("1-{}", quorate_machine::FORMAT_VERSION));
+    let commit = env!("QUORATE_BUILD_COMMIT");
+    let formats = format!("1-{}", quorate_machine::FORMAT_VERSION);
     let version = Command::new("", &["--version"]).run().ok().stdout;
     assert_eq!(
         version,
@@ -46,8 +47,10 @@ fn dev_server_needs_authentication_or_the_insecure_flag_to_listen_beyond_loopbac
 #[test]
 fn dev_server_keeps_its_data_when_restarted_on_another_listen_address() {
     let scratch = tempfile::tempdir().unwrap();
-    let (dir, amqp) = (scratch.path().to_str().unwrap(), ports::free().to_string());
-    let (ca, token) = (format!("--ca-cert={dir}/tls/ca.crt"), format!("--token-file={dir}/admin.token"));
+    let dir = scratch.path().to_str().unwrap();
+    let amqp = ports::free().to_string();
+    let ca = format!("--ca-cert={dir}/tls/ca.crt");
+    let token = format!("--token-file={dir}/admin.token");
     for (ip, action) in [("127.0.0.1", "create"), ("127.0.0.2", "show")] {
         let dev =
             Dev::start(1, &["--secure", "--data-dir", dir, "--amqp", &amqp, "--listen", ip], scratch.path());
@@ -103,7 +106,8 @@ fn dev_cluster_warns_if_restarted_with_fewer_nodes() {
 #[test]
 fn dev_and_serve_report_a_data_directory_of_the_other_command() {
     let scratch = tempfile::tempdir().unwrap();
-    let (dir, node) = (scratch.path().to_str().unwrap(), scratch.path().join("n1"));
+    let dir = scratch.path().to_str().unwrap();
+    let node = scratch.path().join("n1");
     Dev::start(1, &["--data-dir", dir], scratch.path()).interrupt().ok();
     let dev = Command::new("", &["dev", "--port-base", "0", "--data-dir", node.to_str().unwrap()]);
     dev.run().fails(2, &["single node", "quorate serve"]);

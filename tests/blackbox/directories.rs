@@ -119,7 +119,8 @@ fn corrupt_log_is_reported_instead_of_truncated() {
     cluster.quorate(&["queue", "create", "q"]).ok();
     assert_eq!(cluster.node(0).stop(), 0);
     let log = cluster.nodes()[0].data_dir.join("log");
-    let (data, owner) = (log.join("segment-1"), log.join("owner"));
+    let data = log.join("segment-1");
+    let owner = log.join("owner");
     let whole = fs::read(&data).expect("a log");
     for damaged in [&whole[..whole.len().min(4096)], b"not a segment at all"] {
         fs::write(&data, damaged).expect("the log is damaged");

@@ -127,7 +127,8 @@ fn nodes_survive_their_disk_being_filled_by_another_process() {
 #[test]
 #[ignore = "full tier: needs root"]
 fn node_works_but_warns_when_its_log_is_on_tmpfs_without_direct_io() {
-    let (volume, library) = (SmallVolume::mount(96), Stall::build());
+    let volume = SmallVolume::mount(96);
+    let library = Stall::build();
     let mut cluster = Cluster::prepare(1, &["--disk-reserve", "24MiB"]);
     cluster.node(0).data_dir = volume.path().join("n1");
     cluster.node(0).set_env([library.env("n1"), vec![("NO_DIRECT".into(), "1".into())]].concat());

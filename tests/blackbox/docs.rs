@@ -128,7 +128,8 @@ fn grouped(number: u64) -> String {
 fn limits_of_messages() -> Vec<String> {
     use quorate_machine::limits as l;
     let n = |number: usize| grouped(number as u64);
-    let (kib, mib) = (|bytes: usize| bytes / 1024, |bytes: usize| bytes >> 20);
+    let kib = |bytes: usize| bytes / 1024;
+    let mib = |bytes: usize| bytes >> 20;
     vec![
         format!(
             "Encoded request | {} bytes; {} fields",

@@ -59,7 +59,8 @@ fn current(name: &str) -> Option<PathBuf> {
     let tests = std::env::current_exe().expect("a test has a path");
     let examples =
         tests.parent().and_then(Path::parent).expect("the directory of the build").join("examples");
-    let (program, made_of) = (examples.join(name), examples.join(format!("{name}.d")));
+    let program = examples.join(name);
+    let made_of = examples.join(format!("{name}.d"));
     let changed = |path: &Path| fs::metadata(path).and_then(|found| found.modified());
     let built = changed(&program).unwrap_or(SystemTime::UNIX_EPOCH);
     // As cargo wrote it down: the program, a colon, and the sources of all members that are in it.

@@ -18,7 +18,8 @@ impl Connector for DeafOnce {
             return connecting;
         }
         Box::pin(async move {
-            let (mut server, (near, mut far)) = (connecting.await?, tokio::io::duplex(1 << 16));
+            let mut server = connecting.await?;
+            let (near, mut far) = tokio::io::duplex(1 << 16);
             tokio::spawn(async move { tokio::io::copy(&mut far, &mut server).await });
             Ok(Box::new(near) as BoxedIo)
         })

@@ -89,7 +89,8 @@ fn generated_python_client_fails_over_from_a_frozen_leader() {
 /// Everything that the program does, and at last this to the leader.
 fn run_while(happens: impl FnOnce(&mut Cluster, usize)) {
     let mut cluster = Cluster::start(3, &[]);
-    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let leader = cluster.leader();
+    let follower = cluster.follower();
     let mut foreign = Foreign::start(&cluster.nodes()[follower].client_addr);
 
     let found = foreign.step("found");
@@ -225,7 +226,9 @@ fn protocol_docs_list_every_client_error_reason() {
 #[test]
 fn protocol_docs_list_every_rpc() {
     let page = page();
-    let (mut service, mut calls, mut missing) = (String::new(), 0, Vec::new());
+    let mut service = String::new();
+    let mut calls = 0;
+    let mut missing = Vec::new();
     for text in texts("proto/proto/quorate/v1", ".proto") {
         for line in text.lines() {
             if let Some(name) = line.strip_prefix("service ") {

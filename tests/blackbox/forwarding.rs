@@ -76,7 +76,8 @@ async fn consumer(node: &Node) -> Streaming<v1::ReceiveResponse> {
 fn a_follower_forwards_unless_the_client_asks_for_a_redirect() {
     let cluster = Cluster::start(3, &[]);
     cluster.quorate(&["kv", "put", "k", "v"]).ok();
-    let (leader, follower) = (&cluster.nodes()[cluster.leader()], &cluster.nodes()[cluster.follower()]);
+    let leader = &cluster.nodes()[cluster.leader()];
+    let follower = &cluster.nodes()[cluster.follower()];
     assert_eq!(forwarded(follower), 0, "the Rust client goes to the leader");
     runtime().block_on(async {
         let kv = KvClient::connect(endpoint(follower)).await.expect("a connection");
@@ -89,7 +90,8 @@ fn a_follower_forwards_unless_the_client_asks_for_a_redirect() {
             let answer = kv.clone().get(request).await.map_err(|status| reason(&status))?;
             Ok::<_, String>(answer.into_inner().entries.remove(0).value)
         };
-        let (found, redirected) = (Ok(Bytes::from("v")), Err("NOT_LEADER".to_owned()));
+        let found = Ok(Bytes::from("v"));
+        let redirected = Err("NOT_LEADER".to_owned());
         let redirect = (REDIRECT_HEADER, "true");
         assert_eq!(get(&[]).await, found);
         assert_eq!(get(&[redirect]).await, redirected);
@@ -109,7 +111,8 @@ fn a_forwarded_stream_ends_with_a_reason_when_the_leader_dies_or_hangs() {
         let cluster = Cluster::start(3, &[]);
         cluster.quorate(&["queue", "create", "q"]).ok();
         cluster.quorate(&["publish", "q", "hello"]).ok();
-        let (leader, follower) = (&cluster.nodes()[cluster.leader()], &cluster.nodes()[cluster.follower()]);
+        let leader = &cluster.nodes()[cluster.leader()];
+        let follower = &cluster.nodes()[cluster.follower()];
         runtime().block_on(async {
             let mut events = consumer(follower).await;
             end(leader);
@@ -124,7 +127,8 @@ fn leader_notices_when_a_forwarded_client_disconnects() {
     let cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.quorate(&["publish", "q", "hello"]).ok();
-    let (leader, follower) = (&cluster.nodes()[cluster.leader()], &cluster.nodes()[cluster.follower()]);
+    let leader = &cluster.nodes()[cluster.leader()];
+    let follower = &cluster.nodes()[cluster.follower()];
     let has = |count| (metric(leader, r#"quorate_connections{port="clients"}"#) == count).then_some(());
     let runtime = runtime();
     let events = runtime.block_on(consumer(follower));
@@ -136,15 +140,19 @@ fn leader_notices_when_a_forwarded_client_disconnects() {
 #[test]
 fn client_sends_requests_through_a_follower_until_it_can_reach_the_leader_directly() {
     let mut cluster = Cluster::start(3, &[]);
-    let (leader, follower, is_open) = (cluster.leader(), cluster.follower(), Arc::default());
+    let leader = cluster.leader();
+    let follower = cluster.follower();
+    let is_open = Arc::default();
     let runtime = runtime();
     let client =
         runtime.block_on(async { only(&cluster.nodes()[follower], &is_open).build() }).expect("a client");
     runtime.block_on(async {
         client.queues().create("q", QueueSettings::default()).await.expect("created");
         let queue = client.raw_queue("q");
-        let (producer, consumer) = (queue.producer().open().await, queue.consumer().attach().await);
-        let (producer, mut consumer) = (producer.expect("opened"), consumer.expect("attached"));
+        let producer = queue.producer().open().await;
+        let consumer = queue.consumer().attach().await;
+        let producer = producer.expect("opened");
+        let mut consumer = consumer.expect("attached");
         for number in 0..20u8 {
             if number == 10 {
                 assert!(forwarded(&cluster.nodes()[follower]) >= 3);

@@ -25,7 +25,9 @@ async fn settle_for_ever(client: Client, settled: Arc<AtomicU64>) {
 fn consumers_keep_settling_messages_across_node_restarts_and_leadership_transfers() {
     let mut cluster = Cluster::start(3, &["--election-timeout", "3s"]);
     cluster.quorate(&["queue", "create", "q"]).ok();
-    let (runtime, settled, mut consumers) = (runtime(), Arc::new(AtomicU64::new(0)), JoinSet::new());
+    let runtime = runtime();
+    let settled = Arc::new(AtomicU64::new(0));
+    let mut consumers = JoinSet::new();
     let _entered = runtime.enter();
     // Two of these clients are forwarded at any time.
     for node in cluster.nodes() {

@@ -41,7 +41,8 @@ const ASKS_ALL: [&str; 5] = [
 #[test]
 fn every_help_page_has_examples_and_lists_command_options_before_global_options() {
     for page in pages() {
-        let (name, examples) = (page.name(), page.examples());
+        let name = page.name();
+        let examples = page.examples();
         assert!((2..=4).contains(&examples.len()), "{name}: 2 to 4 examples, and not {examples:?}");
         let own = |example: &&String| example.contains(&name) || page.verb.is_empty();
         assert!(examples.iter().filter(own).count() >= 1, "{name}: an example of its own: {examples:?}");
@@ -118,7 +119,8 @@ struct Stage {
 
 impl Stage {
     fn new(cluster: Cluster) -> Self {
-        let (dir, bin) = (cluster.dir().join("home"), cluster.dir().join("bin"));
+        let dir = cluster.dir().join("home");
+        let bin = cluster.dir().join("bin");
         for below in [".local/share/bash-completion/completions", ".zfunc", ".config/fish/completions"] {
             fs::create_dir_all(dir.join(below)).expect("a directory that shells have");
         }

@@ -49,7 +49,8 @@ fn half_sent_requests_use_bounded_memory_and_do_not_block_other_clients() {
         let channel =
             Endpoint::from_shared(address).expect("an address").connect().await.expect("a connection");
         let calls: Vec<_> = (0..60).map(|_| tokio::spawn(half_send(channel.clone(), LONG))).collect();
-        let (mut peak, began) = (0, std::time::Instant::now());
+        let mut peak = 0;
+        let began = std::time::Instant::now();
         // Calls that get no memory are rejected, some after a wait of 5 s. Small requests are served
         // meanwhile.
         until("half of the calls to be rejected", s(60), || {

@@ -48,7 +48,8 @@ fn signing_keys_are_fetched_and_refreshed_from_the_issuer() {
     Command::new("", &["tls", "issue", "sso", "--dir", dir_name]).run().ok();
     let identity = Identity { cert: dir.join("sso.crt"), key: dir.join("sso.key") };
     let acceptor = Acceptor::for_clients(identity, None, "web".into(), HTTP_1).expect("certificates");
-    let (old, new) = (keys("old"), keys("new"));
+    let old = keys("old");
+    let new = keys("new");
     let text = Arc::new(Mutex::new(old.1.to_string()));
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs();
     let signed = |key: &KeyPair, id: &str| {

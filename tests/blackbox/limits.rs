@@ -106,7 +106,8 @@ async fn publish_in_vain(address: &str, times: u64, batches: u64) -> (u64, u64) 
             }
         }
     });
-    let (mut full, mut gaps) = (0, 0);
+    let mut full = 0;
+    let mut gaps = 0;
     while let Some(answer) = answers.message().await.expect("no error") {
         match answer.response.expect("an answer") {
             Res::Opened(_) => {}

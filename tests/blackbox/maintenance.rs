@@ -36,7 +36,9 @@ fn wait_for_all(cluster: &Cluster, figure: &str, holds: impl Fn(u64) -> bool) {
 fn wear(cluster: &Cluster) {
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.quorate(&["publish", "q", "kept"]).ok();
-    let (client, runtime, value) = (cluster.client(s(30)), runtime(), "v".repeat(60_000));
+    let client = cluster.client(s(30));
+    let runtime = runtime();
+    let value = "v".repeat(60_000);
     let keys: Vec<String> = (0..200).map(|n| n.to_string()).collect();
     for key in &keys {
         runtime.block_on(client.transaction().put(key, value.clone()).commit()).expect("it is written");
@@ -52,7 +54,8 @@ fn compaction_frees_disk_space_while_the_cluster_serves_traffic() {
     let mut cluster = Cluster::start(3, &[]);
     wear(&cluster);
     wait_for_all(&cluster, "state_free_bytes", |bytes| bytes > 11_000_000);
-    let (before, leader) = (taken(&cluster), cluster.leader());
+    let before = taken(&cluster);
+    let leader = cluster.leader();
     let load =
         cluster.command(&["bench", "pipeline", "--rate", "200", "--seconds", "3", "-o", "json"]).start();
     let done = cluster.quorate(&["cluster", "compact", "-o", "json"]).ok().lines();
@@ -89,7 +92,8 @@ fn scrub_finds_a_bit_flip_and_the_node_resyncs_from_peers() {
     assert_eq!(cluster.quorate(&["cluster", "scrub", "-o", "json"]).ok().lines().len(), 3);
     cluster.converge();
     let rotten = cluster.follower();
-    let (name, dir) = (cluster.nodes()[rotten].name.clone(), cluster.nodes()[rotten].data_dir.clone());
+    let name = cluster.nodes()[rotten].name.clone();
+    let dir = cluster.nodes()[rotten].data_dir.clone();
     flip(&dir, "log", b"that will rot");
     cluster.quorate(&["cluster", "scrub", &name]).fails(1, &["MEMBER_UNFIT", "corrupt"]);
     until("the node to end", s(30), || (!cluster.node(rotten).is_running()).then_some(()));
@@ -106,7 +110,8 @@ fn scrub_finds_a_bit_flip_and_the_node_resyncs_from_peers() {
 fn scrub_stops_blocking_compaction_once_its_client_gives_up() {
     let cluster = Cluster::start(1, &[]);
     ballast(&cluster, 5);
-    let (members, runtime) = (cluster.client(s(30)).cluster(), runtime());
+    let members = cluster.client(s(30)).cluster();
+    let runtime = runtime();
     let waited = runtime.block_on(async { tokio::time::timeout(s(2), members.scrub("n1", Some(1))).await });
     assert!(waited.is_err(), "it takes more than a minute");
     assert!(runtime.block_on(members.compact("n1")).is_err_and(|error| error.to_string().contains("busy")));
@@ -117,8 +122,8 @@ fn scrub_stops_blocking_compaction_once_its_client_gives_up() {
 fn flip(dir: &Path, part: &str, bytes: &[u8]) {
     let mut found = 0;
     for path in files(dir, part) {
-        let (file, mut content) =
-            (fs::File::options().read(true).write(true).open(path).expect("a file"), vec![0; 1 << 20]);
+        let file = fs::File::options().read(true).write(true).open(path).expect("a file");
+        let mut content = vec![0; 1 << 20];
         let length = file.read_at(&mut content, 0).expect("it is read");
         for at in (0..length).filter(|at| content[*at..].starts_with(bytes)) {
             file.write_all_at(&[bytes[0] ^ 1], at as u64)
@@ -133,8 +138,9 @@ fn flip(dir: &Path, part: &str, bytes: &[u8]) {
 #[test]
 fn offline_inspection_reads_past_corruption() {
     let mut cluster = Cluster::start(1, &[]);
-    let (dir, file, restored) =
-        (cluster.nodes()[0].data_dir.display().to_string(), cluster.path("backup"), cluster.path("restored"));
+    let dir = cluster.nodes()[0].data_dir.display().to_string();
+    let file = cluster.path("backup");
+    let restored = cluster.path("restored");
     cluster.quorate(&["inspect", &dir]).fails(1, &["stop its node first"]);
     cluster.quorate(&["inspect", &cluster.path("")]).fails(1, &["not a node's data directory"]);
     cluster.quorate(&["queue", "create", "q", "--retain", "for:1h"]).ok();
@@ -176,12 +182,14 @@ fn new_member_receiving_a_throttled_snapshot_does_not_report_a_lost_quorum() {
     let mut cluster = Cluster::start(1, &["--snapshot-rate", "1MiB"]);
     ballast(&cluster, 6);
     // A restored node has no log that a new member could follow.
-    let (file, dir) = (cluster.path("backup"), cluster.nodes()[0].data_dir.display().to_string());
+    let file = cluster.path("backup");
+    let dir = cluster.nodes()[0].data_dir.display().to_string();
     cluster.quorate(&["cluster", "backup", &file]).ok();
     cluster.destroy();
     cluster.quorate(&["cluster", "restore", &file, "--data-dir", &dir]).ok();
     cluster.restart(0);
-    let (new, began) = (cluster.add("n2"), Instant::now());
+    let new = cluster.add("n2");
+    let began = Instant::now();
     cluster.restart(new);
     // It knows no members before the snapshot is there, which is no lost quorum.
     let endpoint = format!("http://{}", cluster.nodes()[new].client_addr);

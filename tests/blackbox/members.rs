@@ -61,7 +61,8 @@ fn a_removal_that_would_cost_the_quorum_is_refused() {
     let leader = cluster.leader();
     let other = (0..3).find(|index| ![leader, down].contains(index)).expect("three nodes");
     let name = |index: usize| cluster.nodes()[index].name.clone();
-    let (other, down) = (name(other), name(down));
+    let other = name(other);
+    let down = name(down);
     let refused = cluster.quorate(&["cluster", "remove", &other]);
     refused.fails(1, &["QUORUM_AT_RISK", "only 1 of the 2 other voters can be reached"]);
     cluster.quorate(&["cluster", "remove", &down]).ok();

@@ -78,7 +78,8 @@ fn every_node_exports_the_documented_metrics() {
 #[test]
 fn leader_metrics_show_an_unresponsive_member() {
     let mut cluster = Cluster::start(3, &[]);
-    let (leader, dead) = (cluster.leader(), cluster.follower());
+    let leader = cluster.leader();
+    let dead = cluster.follower();
     let of = format!(r#"{{shard="0",member="{}",role="voter"}}"#, cluster.nodes()[dead].name);
     let answers = |cluster: &Cluster| {
         series(&cluster.nodes()[leader].get("/metrics").1)[&format!("quorate_member_answers{of}")]
@@ -95,7 +96,8 @@ fn elections_and_changes_of_the_leader_are_counted() {
         let found = series(&cluster.nodes()[index].get("/metrics").1);
         ["elections", "leader_changes"].map(|name| found[&format!(r#"quorate_{name}_total{{shard="0"}}"#)])
     };
-    let (next, before) = (cluster.follower(), [0, 1, 2].map(counted));
+    let next = cluster.follower();
+    let before = [0, 1, 2].map(counted);
     cluster.quorate(&["cluster", "transfer-leader", &cluster.nodes()[next].name]).ok();
     until("all to have seen it", s(10), || {
         let now = [0, 1, 2].map(counted);
@@ -149,7 +151,8 @@ fn queue_metrics_respect_permissions() {
         let made = as_admin(&["token", "create", "prometheus", name, "--ttl", ttl]).json()["token"].clone();
         made.as_str().expect("a token").to_owned()
     };
-    let (over, revoked) = (token("over", "1s"), token("revoked", "1h"));
+    let over = token("over", "1s");
+    let revoked = token("revoked", "1h");
     assert_eq!((with(&over).0, with(&revoked).0), (200, 200));
     as_admin(&["token", "revoke", "prometheus", "revoked"]);
     assert_eq!(with(&revoked).0, 401);

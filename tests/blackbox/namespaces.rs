@@ -89,7 +89,8 @@ fn user_of_one_namespace_cannot_see_others() {
         client.namespaces().create("shop", Quotas::default()).await.expect("created");
         client.namespaces().create("bank", Quotas::default()).await.expect("created");
         let users = client.users();
-        let (ada, ben) = (users.new_token("ada"), users.new_token("ben"));
+        let ada = users.new_token("ada");
+        let ben = users.new_token("ben");
         let admin = NewUser {
             token: Some(("t".into(), ada.clone())),
             grants: vec![Grant::admin()],
@@ -159,7 +160,8 @@ fn polls_of_idle_clients_do_not_count_against_the_user_rate_limit() {
     runtime().block_on(async {
         let ada = with_user(&cluster, &cluster.client(s(30)), "ada", Grant::admin()).await;
         create(&ada, "q").await.expect("created");
-        let (nodes, queues) = (ada.cluster(), ada.queues());
+        let nodes = ada.cluster();
+        let queues = ada.queues();
         // The limit would admit a fifth of them before their timeout.
         let checks = futures::future::try_join_all((0..100).map(|_| nodes.members())).await;
         checks.expect("none is refused");

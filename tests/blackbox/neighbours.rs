@@ -55,7 +55,8 @@ fn byte_by_byte(address: &str, over: &AtomicBool) {
             let byte = call.get(*sent..=*sent).unwrap_or_default();
             *sent += 1;
             if connection.as_mut().is_none_or(|connection| connection.write_all(byte).is_err()) {
-                (*connection, *sent) = (connect(address).ok(), 0);
+                *connection = connect(address).ok();
+                *sent = 0;
             }
         }
         if !goes_on(over) {

@@ -11,7 +11,8 @@ use crate::harness::{Cluster, Command, S3, s};
 #[test]
 #[ignore = "full tier: needs an S3 server"]
 fn commands_and_files_in_the_operations_docs_work() {
-    let (mut cluster, s3) = (Cluster::start(3, &[]), S3::start());
+    let mut cluster = Cluster::start(3, &[]);
+    let s3 = S3::start();
     cluster.quorate(&["queue", "create", "orders"]).ok();
     cluster.quorate(&["publish", "orders", "one"]).ok();
     std::os::unix::fs::symlink(&cluster.nodes()[2].data_dir, cluster.path("stopped")).expect("a link");

@@ -92,7 +92,8 @@ fn confirmed_publishes_survive_killing_all_nodes() {
     cluster.quorate(&["queue", "create", "orders"]).ok();
     let mut stored = 0;
     let mut term = cluster.converge()[0].term;
-    let (mut round, mut in_flight) = (0, 0);
+    let mut round = 0;
+    let mut in_flight = 0;
     while in_flight < 5 {
         round += 1;
         assert!(round <= 10, "only {in_flight} kills met a message in flight");
@@ -214,7 +215,8 @@ fn assert_leases(files: &[Vec<Lease>; 2], text: &str) {
 
     let mut leases: Vec<&Lease> = files.iter().flatten().collect();
     leases.sort_by_key(|lease| lease.token);
-    let (mut first, mut last) = (BTreeMap::new(), BTreeMap::new());
+    let mut first = BTreeMap::new();
+    let mut last = BTreeMap::new();
     for lease in &leases {
         first.entry(lease.position).or_insert(lease.token);
         last.insert(lease.position, lease.token);

@@ -37,7 +37,8 @@ async fn proxy(node: String, stopped: watch::Receiver<bool>) -> SocketAddr {
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
             let Ok(node) = TcpStream::connect(&node).await else { continue };
-            let ((from_client, to_client), (from_node, to_node)) = (client.into_split(), node.into_split());
+            let (from_client, to_client) = client.into_split();
+            let (from_node, to_node) = node.into_split();
             tokio::spawn(pass(from_client, to_node, stopped.clone()));
             tokio::spawn(pass(from_node, to_client, stopped.clone()));
         }

@@ -25,7 +25,8 @@ fn everything(cluster: &Cluster) -> Vec<Value> {
         let name = queue["name"].as_str().expect("a name").to_owned();
         let mut stat = cluster.json(&["stat", &name]);
         // Time passes, and a test may have attached a consumer itself.
-        (stat["oldest_age_ms"], stat["consumers"]) = (Value::Null, Value::Null);
+        stat["oldest_age_ms"] = Value::Null;
+        stat["consumers"] = Value::Null;
         queue["stat"] = stat;
         queue["messages"] = cluster.quorate(&["peek", &name, "-o", "json"]).ok().lines().into();
     }
@@ -188,7 +189,8 @@ async fn last_status<T>(mut answers: Streaming<T>) -> tonic::Status {
 fn message_metadata_limits_are_enforced() {
     let cluster = with_one_message();
     let before = everything(&cluster);
-    let (long, longer) = ("x".repeat(257), "x".repeat(1025));
+    let long = "x".repeat(257);
+    let longer = "x".repeat(1025);
     let header = format!("h={}", "x".repeat(65 * 1024));
     for (flag, value, told) in [
         ("--id", &long, "id"),

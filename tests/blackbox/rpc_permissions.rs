@@ -202,7 +202,8 @@ fn of_topology() -> Vec<Call> {
 }
 
 fn of_subscriptions() -> Vec<Call> {
-    let (q, sub) = (|| "q".to_owned(), || "default".to_owned());
+    let q = || "q".to_owned();
+    let sub = || "default".to_owned();
     let settings = v1::UpdateSubscriptionRequest { queue: q(), name: sub(), ..Default::default() };
     let unpark = v1::UnparkRequest {
         queue: q(),
@@ -303,7 +304,8 @@ fn permissions_granted_in_a_namespace_apply_to_all_its_partitions() {
     };
     runtime().block_on(async {
         cluster.client(s(60)).users().create("ada", user(Grant::admin())).await.expect("the first user");
-        let (ada, ben) = (login("ada"), login("ben"));
+        let ada = login("ada");
+        let ben = login("ben");
         ada.namespaces().create("shop", Default::default()).await.expect("a namespace");
         for (namespace, queue) in [("default", "q"), ("default", "other"), ("shop", "q")] {
             let queues = ada.in_namespace(namespace).queues();
@@ -314,7 +316,8 @@ fn permissions_granted_in_a_namespace_apply_to_all_its_partitions() {
         }
         ada.users().create("ben", user(Grant::queue("q", [Permission::Publish]))).await.expect("a user");
         for partition in 0..2 {
-            let (own, foreign) = (ben.partition(partition), ben.in_namespace("shop").partition(partition));
+            let own = ben.partition(partition);
+            let foreign = ben.in_namespace("shop").partition(partition);
             publish(&own, "q").await.expect("it is granted");
             let refused = [
                 publish(&own, "other").await,

@@ -42,7 +42,8 @@ fn password_file_may_have_windows_line_endings_but_must_not_be_empty() {
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).expect("a mode");
         path
     };
-    let (saved, clean) = (secret("saved", &from_windows("long-enough\n")), secret("clean", "long-enough"));
+    let saved = secret("saved", &from_windows("long-enough\n"));
+    let clean = secret("clean", "long-enough");
     let create = |file: &str| cluster.quorate(&["user", "create", "ada", "--admin", "--new-password", file]);
     create(&secret("empty", "\n")).fails(2, &["is empty"]);
     create(&saved).ok();

@@ -188,7 +188,8 @@ fn consumer_attaching_right_after_a_node_restart_gets_an_up_to_date_timestamp() 
         node.shutdown().await;
         tokio::time::sleep(s(2)).await;
         let node = start(dir.path()).await;
-        let (asked_ms, context) = (SystemClock.now_ms(), context(&node));
+        let asked_ms = SystemClock.now_ms();
+        let context = context(&node);
         let mut events = loop {
             let attach = Attach { queue: "jobs".into(), session: vec![9; 16].into(), ..Attach::default() };
             let requests = stream::pending::<Result<Request, Garbled>>();

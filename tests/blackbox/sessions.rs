@@ -169,7 +169,8 @@ fn totally_ordered_queue_redelivers_a_requeued_message_first() {
         first.retry().await.expect("a retry");
         while seen.len() < 3 {
             let next = consumer.next().await.expect("a delivery").expect("a delivery");
-            let (text, attempt) = (String::from_utf8(next.value.to_vec()).expect("text"), next.attempt);
+            let text = String::from_utf8(next.value.to_vec()).expect("text");
+            let attempt = next.attempt;
             match next.ack().await {
                 Ok(()) => seen.push((text, attempt)),
                 // Leased before the retry of `a` and revoked by it: it comes again after `a`.
@@ -270,12 +271,14 @@ fn reader_that_falls_behind_retention_is_notified_of_the_deleted_range() {
     assert_eq!(next(&mut reader).position, 1);
     // More than the windows of the stream hold: the reader is not there for it.
     publish(60);
-    let (mut expected, mut missed) = (2, 0);
+    let mut expected = 2;
+    let mut missed = 0;
     while expected <= 63 {
         let stored = next(&mut reader);
         for range in &stored.missing {
             assert_eq!(range.start, expected);
-            (expected, missed) = (range.end, missed + range.end - range.start);
+            expected = range.end;
+            missed = missed + range.end - range.start;
         }
         assert_eq!(stored.position, expected, "every position is read or told of");
         expected += 1;

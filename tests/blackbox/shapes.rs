@@ -430,7 +430,8 @@ fn json_output_matches_the_pinned_keys_and_types() {
     let cluster = Cluster::start(3, &[]);
     runtime().block_on(fixture::set(&cluster.client(s(30))));
     let _held = more(&cluster);
-    let (mut wrong, mut token) = (Vec::new(), None::<PathBuf>);
+    let mut wrong = Vec::new();
+    let mut token = None::<PathBuf>;
     let dir = cluster.dir().to_str().expect("a path in UTF-8");
     cluster.file(
         "amqp",

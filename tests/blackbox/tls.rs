@@ -83,7 +83,8 @@ impl Secured {
 
 fn flags(dir: &Path, name: &str) -> Vec<String> {
     let file = |name: String| dir.join(name).to_str().expect("a path in UTF-8").to_owned();
-    let (cert, key) = (file(format!("{name}.crt")), file(format!("{name}.key")));
+    let cert = file(format!("{name}.crt"));
+    let key = file(format!("{name}.key"));
     let trusted = file("trusted.crt".into());
     ["--tls-cert", &cert, "--tls-key", &key, "--tls-peer-ca", &trusted, "--tls-client-ca", &trusted]
         .map(str::to_owned)
@@ -298,7 +299,9 @@ fn documented_security_commands_work() {
     run(makes).run().ok();
     let port = ports::free_row(3);
     let own = |more: u16| format!("127.0.0.1:{}", port + more);
-    let (client, peer, http) = (own(0), own(1), own(2));
+    let client = own(0);
+    let peer = own(1);
+    let http = own(2);
     let serves = serves.replace("127.0.0.1:7401", &peer);
     let _node =
         run(&format!("exec {serves} --client-addr {client} --peer-addr {peer} --http-addr {http}")).start();

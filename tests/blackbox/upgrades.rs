@@ -116,7 +116,8 @@ fn released(commit: &str) -> String {
 #[test]
 #[ignore = "full tier: builds a release"]
 fn cluster_upgrades_under_load_from_the_first_release_with_a_segmented_log() {
-    let (old, mut cluster) = (released("8c615c6"), Cluster::prepare(3, &[]));
+    let old = released("8c615c6");
+    let mut cluster = Cluster::prepare(3, &[]);
     (0..3).for_each(|node| cluster.node(node).set_program(&[&old]));
     cluster.start_all();
     let run = |cluster: &Cluster, line: &str| cluster.quorate(&line.split(' ').collect::<Vec<_>>());
@@ -150,7 +151,8 @@ fn cluster_upgrades_under_load_from_the_first_release_with_a_segmented_log() {
 #[ignore = "full tier: builds a release"]
 fn dead_letters_of_format_version_5_survive_an_upgrade_under_load() {
     const MESSAGES: u64 = 10_000;
-    let (old, mut cluster) = (released("ab427b0"), Cluster::prepare(3, &[]));
+    let old = released("ab427b0");
+    let mut cluster = Cluster::prepare(3, &[]);
     (0..3).for_each(|node| cluster.node(node).set_program(&[&old]));
     cluster.start_all();
     let run =
@@ -192,7 +194,8 @@ fn cluster_of_format_version_5_gains_shards_while_its_clients_keep_working() {
 
     use crate::shards::run;
 
-    let (old, mut cluster) = (released("ab427b0"), Cluster::prepare(3, &[]));
+    let old = released("ab427b0");
+    let mut cluster = Cluster::prepare(3, &[]);
     (0..3).for_each(|node| cluster.node(node).set_program(&[&old]));
     cluster.start_all();
     let endpoints = cluster.endpoints();

@@ -36,7 +36,8 @@ fn directory() -> TempDir {
 
 #[test]
 fn chaos_run_minimises_a_double_charge_bug_to_a_single_injected_fault() {
-    let (dir, once) = (directory(), r#"[ "$(charged | wc -l)" = 4 ] || exit 42"#);
+    let dir = directory();
+    let once = r#"[ "$(charged | wc -l)" = 4 ] || exit 42"#;
     let run = with_orders(&dir, &["--only", "kill-before-ack"], once).run();
     assert_eq!(run.code, 42, "{}", run.stderr);
     let at = |text| run.stdout.find(text).unwrap_or_else(|| panic!("no {text:?} in {}", run.stdout));

@@ -192,7 +192,8 @@ fn revoking_a_token_closes_its_streams() {
         let args = ["receive", "q", "--follow", "--body", "--timeout", "10s"];
         Command::new(&cluster.endpoints(), &args).env("QUORATE_TOKEN_FILE", file).start()
     };
-    let (first, second) = (receive(&files[0]), receive(&files[1]));
+    let first = receive(&files[0]);
+    let second = receive(&files[1]);
     let consumers = || runtime.block_on(ada.queues().stat("q", "default")).expect("a stat").consumers;
     until("both receive", s(20), || (consumers() == 2).then_some(()));
     runtime.block_on(ada.users().revoke_token("ben", "first")).expect("it is there");

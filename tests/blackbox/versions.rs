@@ -33,7 +33,8 @@ impl StandIn {
     fn of(cluster: &mut Cluster) -> (Self, usize) {
         cluster.quorate(&["queue", "create", "q"]).ok();
         cluster.converge();
-        let (leader, follower) = (cluster.leader(), cluster.follower());
+        let leader = cluster.leader();
+        let follower = cluster.follower();
         let name = cluster.nodes()[leader].name.clone();
         for index in (0..cluster.nodes().len()).filter(|index| *index != follower) {
             cluster.kill(index);
@@ -51,7 +52,8 @@ impl StandIn {
             (peer, hello)
         });
         let member = hello.members.iter().find(|member| member.name == leader).expect("it knows its leader");
-        let (leader, last) = (member.clone(), hello.tails[0].last.expect("it has a log"));
+        let leader = member.clone();
+        let last = hello.tails[0].last.expect("it has a log");
         Self { runtime, peer, hello, leader, last, term }
     }
 

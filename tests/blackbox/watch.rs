@@ -141,7 +141,8 @@ fn frames(said: &str) -> Vec<(f64, f64)> {
     let frame = |at: usize| {
         let time = humantime::parse_rfc3339(lines[at].split(' ').next()?).ok()?;
         let seconds = time.duration_since(UNIX_EPOCH).ok()?.as_secs_f64();
-        let (names, row) = (lines.get(at + 2)?, lines.get(at + 3)?);
+        let names = lines.get(at + 2)?;
+        let row = lines.get(at + 3)?;
         let at = names.find("PUBLISHED/S")?;
         Some((seconds, row.get(at..).unwrap_or_default().trim().parse().unwrap_or(0.0)))
     };

@@ -36,13 +36,16 @@ impl Mortal {
     fn start(cluster: &Cluster, handled: &Handled) -> Self {
         static STARTED: AtomicU32 = AtomicU32::new(0);
         let name = format!("mortal {}", STARTED.fetch_add(1, Ordering::SeqCst));
-        let (runtime, is_dying) = (runtime(), Arc::<AtomicBool>::default());
-        let (dying, handled) = (is_dying.clone(), handled.clone());
+        let runtime = runtime();
+        let is_dying = Arc::<AtomicBool>::default();
+        let dying = is_dying.clone();
+        let handled = handled.clone();
         let entered = runtime.enter();
         let worker = cluster.client(s(10)).queue::<u64>("payments").worker();
         let worker = worker.name(&name).concurrency(4).prefetch(64).session_timeout(SESSION_TIMEOUT);
         let _working = worker.start(move |job: Job<u64>| {
-            let (dying, handled) = (dying.clone(), handled.clone());
+            let dying = dying.clone();
+            let handled = handled.clone();
             async move {
                 if job.value == POISON {
                     dying.store(true, Ordering::SeqCst);
@@ -72,7 +75,8 @@ fn now_ms() -> u64 {
 /// The longest time that a dead worker kept a message, and that it waited for another worker afterwards. No
 /// lease ends by time: that would be a failure.
 async fn longest(client: &Client, killed: &Killed) -> [Duration; 2] {
-    let (mut kept_ms, mut waited_ms) = (0, 0);
+    let mut kept_ms = 0;
+    let mut waited_ms = 0;
     for position in (1..=MESSAGES).filter(|position| *position != POISON) {
         let events = client.queues().trace("payments", position).await.expect("a trace");
         assert!(events.iter().any(|event| event.event == "leased"), "{position}: {events:?}");
@@ -116,7 +120,10 @@ fn worker_crashes_do_not_park_healthy_messages() {
     });
     let handled = Handled::default();
     let mut workers = [Mortal::start(&cluster, &handled), Mortal::start(&cluster, &handled)];
-    let (began, mut killed, mut accidents, mut died) = (Instant::now(), Killed::new(), 0, 0);
+    let began = Instant::now();
+    let mut killed = Killed::new();
+    let mut accidents = 0;
+    let mut died = 0;
     while accidents < 20 || cluster.stat("payments", "length") > cluster.stat("payments", "parked") {
         assert!(began.elapsed() < s(120), "it does not get on: {}", cluster.json(&["stat", "payments"]));
         sleep(Duration::from_millis(250));

@@ -247,9 +247,13 @@ fn handlers_for_the_same_key_run_sequentially() {
         let done = Arc::new(Mutex::new(vec![Vec::new(); KEYS as usize]));
         let at_work = Arc::new(Mutex::new(vec![false; KEYS as usize]));
         let most = Arc::new(AtomicU32::new(0));
-        let (list, busy, peak) = (done.clone(), at_work.clone(), most.clone());
+        let list = done.clone();
+        let busy = at_work.clone();
+        let peak = most.clone();
         let worker = client.queue::<u64>("keyed").worker().concurrency(32).start(move |job: Job<u64>| {
-            let (list, busy, peak) = (list.clone(), busy.clone(), peak.clone());
+            let list = list.clone();
+            let busy = busy.clone();
+            let peak = peak.clone();
             async move {
                 let key = (job.value % KEYS) as usize;
                 let at_once = {

@@ -68,8 +68,10 @@ fn permanent_transaction_conflict_fails_the_message_but_transient_ones_are_retri
 fn worker_retries_a_commit_to_a_full_queue_without_rerunning_the_handler() {
     with_queues(async |_, client| {
         publish(&client, 0..5).await;
-        let (runs, next) = (Arc::new(AtomicU32::new(0)), client.queue::<u32>("next"));
-        let (counted, mut consumer) = (runs.clone(), next.consumer().attach().await.expect("a consumer"));
+        let runs = Arc::new(AtomicU32::new(0));
+        let next = client.queue::<u32>("next");
+        let counted = runs.clone();
+        let mut consumer = next.consumer().attach().await.expect("a consumer");
         let worker = client.queue::<u32>("jobs").worker().start(move |job: Job<u32>| {
             counted.fetch_add(1, Ordering::SeqCst);
             std::future::ready(job.transaction().publish(&next, job.value))

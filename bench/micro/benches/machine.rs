@@ -12,7 +12,8 @@ fn applying(c: &mut Criterion) {
     group.throughput(Throughput::Elements(u64::from(MESSAGES)));
     for body_bytes in [100, 1024] {
         group.bench_function(format!("publish {body_bytes} B"), |b| {
-            let (mut store, mut n) = (memory(false), 0);
+            let mut store = memory(false);
+            let mut n = 0;
             b.iter_batched(
                 || {
                     n += 1;
@@ -23,7 +24,8 @@ fn applying(c: &mut Criterion) {
             );
         });
         group.bench_function(format!("publish, lease and acknowledge {body_bytes} B"), |b| {
-            let (mut store, mut n) = (memory(true), 0);
+            let mut store = memory(true);
+            let mut n = 0;
             b.iter_batched(
                 || {
                     n += 1;

@@ -73,9 +73,11 @@ fn runtime() -> tokio::runtime::Runtime {
 fn appending(c: &mut Criterion) {
     let mut group = c.benchmark_group("log");
     group.sample_size(20).measurement_time(Duration::from_secs(5));
-    for (name, bytes, at_once) in
-        [("1 KiB, synced", 1 << 10, 1), ("256 KiB, synced", 256 << 10, 1), ("256 KiB, 32 at once", 256 << 10, 32)]
-    {
+    for (name, bytes, at_once) in [
+        ("1 KiB, synced", 1 << 10, 1),
+        ("256 KiB, synced", 256 << 10, 1),
+        ("256 KiB, 32 at once", 256 << 10, 32),
+    ] {
         let payload = Bytes::from(vec![7; bytes]);
         group.throughput(Throughput::Bytes((bytes * at_once) as u64));
         group.bench_function(name, |b| {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::MemoryStore;
 use quorate_machine::command::{
-    Attach, Batch, CreateQueue, OpenProducer, Order, Outcome, Publish, Settings, Settle, SettleRange, Op,
+    Attach, Batch, CreateQueue, Op, OpenProducer, Order, Outcome, Publish, Settings, Settle, SettleRange,
 };
 use quorate_machine::message::Message;
 use quorate_machine::store::Store;

@@ -27,7 +27,8 @@ impl Sample {
     /// What so many messages cost between an earlier sample and this one.
     pub fn since(&self, before: &Self, messages: u64) -> Value {
         let seconds = (self.at - before.at).as_secs_f64();
-        let (servers, own) = (self.servers - before.servers, self.own - before.own);
+        let servers = self.servers - before.servers;
+        let own = self.own - before.own;
         let others = self.machine - before.machine - servers - own;
         let per_million = |used: f64| (messages > 0).then(|| round(used * 1e6 / messages as f64));
         json!({

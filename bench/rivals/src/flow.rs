@@ -48,10 +48,12 @@ pub async fn drain<C: Cluster>(cluster: &C, load: Load, messages: u64, pids: &[i
     let backlog = Backlog::make(cluster, load, messages).await?;
     sleep(PAUSE).await;
     // From before the consumers connect, since some brokers deliver from then on.
-    let (before, began) = (Sample::take(pids)?, Instant::now());
+    let before = Sample::take(pids)?;
+    let began = Instant::now();
     let mut run = backlog.drain(cluster).await?;
     run.arrived().await;
-    let (seconds, after) = (began.elapsed().as_secs_f64(), Sample::take(pids)?);
+    let seconds = began.elapsed().as_secs_f64();
+    let after = Sample::take(pids)?;
     let Outcome { published, received, findings } = run.finish().await;
     let mut report = json!({});
     verdict(&mut report, &[&published, &received], findings.missing, findings.repeated);

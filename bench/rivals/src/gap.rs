@@ -59,7 +59,8 @@ pub async fn run<C: Cluster>(cluster: &C, load: Load, pids: &[i32], signal: Sign
     let errors = (publisher.tally.errors, publisher.tally.error.take());
     publisher.tally.errors = 0;
     verdict(&mut report, &[&publisher.tally], missing, 0);
-    (report["errors"], report["error"]) = (json!(errors.0), json!(errors.1));
+    report["errors"] = json!(errors.0);
+    report["error"] = json!(errors.1);
     Ok(report)
 }
 

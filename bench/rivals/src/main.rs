@@ -26,7 +26,8 @@ use broker::Cluster;
 async fn main() -> Result<()> {
     let args = Args::parse();
     ensure!(args.nodes.len() == args.pids.len(), "{} nodes, {} processes", args.nodes.len(), args.pids.len());
-    let (nodes, queue) = (args.nodes.clone(), format!("compare-{}", std::process::id()));
+    let nodes = args.nodes.clone();
+    let queue = format!("compare-{}", std::process::id());
     let limit = Duration::from_secs(args.limit);
     let run = async {
         match args.broker {
@@ -44,7 +45,8 @@ async fn main() -> Result<()> {
 
 async fn run<C: Cluster>(cluster: C, args: &Args) -> Result<Value> {
     cluster.create().await.context("creating the queue")?;
-    let (load, pids) = (args.load.load(), args.pids.as_slice());
+    let load = args.load.load();
+    let pids = args.pids.as_slice();
     let report = match args.work {
         Work::Publish => flow::publish(&cluster, load, pids).await,
         Work::Pipeline => flow::pipeline(&cluster, load, pids).await,

@@ -52,7 +52,8 @@ impl RabbitMq {
     pub async fn subscribe(&self, node: usize, prefetch: u16, chunk: usize) -> Result<Subscriber> {
         let (connection, channel) = self.connect(node).await?;
         channel.basic_qos(prefetch, BasicQosOptions::default()).await?;
-        let (queue, options) = (self.queue.as_str().into(), BasicConsumeOptions::default());
+        let queue = self.queue.as_str().into();
+        let options = BasicConsumeOptions::default();
         let deliveries = channel.basic_consume(queue, "".into(), options, FieldTable::default()).await?;
         Ok(Subscriber { connection, channel, deliveries: deliveries.ready_chunks(chunk) })
     }
@@ -120,7 +121,8 @@ impl Producer for Publisher {
     type Confirm = Confirm;
 
     async fn send(&mut self, body: Bytes) -> Result<Confirm> {
-        let (channel, queue) = (self.channel.clone(), self.queue.as_str().into());
+        let channel = self.channel.clone();
+        let queue = self.queue.as_str().into();
         let mut publishing: Confirm = Box::pin(async move {
             let properties = BasicProperties::default().with_delivery_mode(PERSISTENT);
             let options = BasicPublishOptions::default();

@@ -65,7 +65,8 @@ impl Broker for Workflow<'_> {
     async fn consumer(&self, index: usize) -> Result<Worker> {
         let jobs = self.jobs.subscribe(index, self.prefetch, self.batch.into()).await?;
         jobs.channel.tx_select().await?;
-        let (from, done) = (self.from.clone(), self.done.clone());
+        let from = self.from.clone();
+        let done = self.done.clone();
         Ok(Worker { jobs, next: self.next.to_owned(), from, done, commits: Tally::default() })
     }
 }
@@ -92,7 +93,8 @@ impl Consumer for Worker {
     }
 
     async fn ack(&mut self, batch: &mut Vec<Delivery>) -> Result<()> {
-        let (began, channel) = (Instant::now(), &self.jobs.channel);
+        let began = Instant::now();
+        let channel = &self.jobs.channel;
         let steps = try_join_all(batch.drain(..).map(|job| step(channel, &self.next, job))).await?;
         channel.tx_commit().await?;
         self.commits.messages += steps.len() as u64;

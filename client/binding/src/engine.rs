@@ -58,12 +58,15 @@ impl Engine {
             .enable_all()
             .build()
             .map_err(failed)?;
-        let (handle, closed, logs) = (runtime.handle().clone(), CancellationToken::new(), Logs::default());
+        let handle = runtime.handle().clone();
+        let closed = CancellationToken::new();
+        let logs = Logs::default();
         let client = {
             let _entered = handle.enter();
             connect::client(parse(options)?)?
         };
-        let (until, subscriber) = (closed.clone().cancelled_owned(), logs.subscriber());
+        let until = closed.clone().cancelled_owned();
+        let subscriber = logs.subscriber();
         let run = move || tracing::subscriber::with_default(subscriber, || runtime.block_on(until));
         std::thread::Builder::new().name("quorate".into()).spawn(run).map_err(failed)?;
         Ok(Self { state: Arc::new(State::new(client, logs)), runtime: handle, closed, calling })

@@ -65,7 +65,8 @@ impl From<Queue> for client::QueueSettings {
             queue;
         let Retain { until_done, age_ms, bytes, count, latest_per_key } = retain;
         let retain = client::Retain { until_done, age: duration(age_ms), bytes, count, latest_per_key };
-        let (ttl, on_full) = (duration(ttl_ms), on_full.map(Into::into));
+        let ttl = duration(ttl_ms);
+        let on_full = on_full.map(Into::into);
         Self { ttl, priorities, max_length, max_bytes, on_full, retain, routes, trace_bytes }
     }
 }

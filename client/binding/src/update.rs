@@ -32,7 +32,8 @@ pub(crate) async fn queue(client: &Client, name: &str, changes: &Changes) -> Res
             return Err(Error::Config("an update cannot change the partitions; use repartition".into()));
         }
         let mut new = merged::<Queue>(of_queue(&current.settings), changes)?;
-        let (compression, mut new) = (new.take_compression().unwrap_or_default(), QueueSettings::from(new));
+        let compression = new.take_compression().unwrap_or_default();
+        let mut new = QueueSettings::from(new);
         if new.max_length.or(new.max_bytes).is_none() && !changes.contains_key("on_full") {
             new.on_full = None;
         }
@@ -57,9 +58,11 @@ pub(crate) async fn subscription(
     loop {
         // For an unknown name, the update gives the error.
         let current = subs.list().await?.into_iter().find(|sub| sub.name == name).unwrap_or_default();
-        let (old, mut data) = (subs.options().await?.remove(name).unwrap_or_default(), data.to_vec());
+        let old = subs.options().await?.remove(name).unwrap_or_default();
+        let mut data = data.to_vec();
         let new: Subscription = merged(of_subscription(&current.settings, &old, &mut data), changes)?;
-        let (mut options, settings) = (new.options(), new.settings(&Bytes::from(data))?);
+        let mut options = new.options();
+        let settings = new.settings(&Bytes::from(data))?;
         if options.rate == 0 && options.max_concurrency == 0 && !changes.contains_key("limit_per") {
             options.limit_per.clear();
         }
@@ -142,7 +145,8 @@ pub(crate) async fn current(
     (queue, name): (&str, &str),
     data: &mut Vec<u8>,
 ) -> Result<Value, Error> {
-    let (subs, details) = (client.subscriptions(queue), client.queues().details(queue).await?);
+    let subs = client.subscriptions(queue);
+    let details = client.queues().details(queue).await?;
     let mut own = of_queue(&details.queue.settings);
     if details.partitions > 0 {
         own["partitions"] = details.partitions.into();

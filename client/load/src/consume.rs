@@ -75,7 +75,8 @@ impl<C: Consumer> One<C> {
     async fn run(mut self, mut ending: oneshot::Receiver<()>) -> Tally {
         let clock = self.phase.clock;
         // What had been acknowledged before, and at the end of, the measured time.
-        let (mut before, mut after) = (None, None);
+        let mut before = None;
+        let mut after = None;
         let mut mark = pin!(sleep_until(clock.from));
         let mut batch = Vec::new();
         loop {

@@ -101,12 +101,14 @@ impl Run {
     async fn all_received(&self) {
         let Phase { tracker, load, .. } = &*self.phase;
         let look = LOOK.max(LOOK_OF_EACH * load.producers);
-        let (mut count, mut moved) = (tracker.received_count(), Instant::now());
+        let mut count = tracker.received_count();
+        let mut moved = Instant::now();
         while !tracker.is_complete() && moved.elapsed() < load.patience {
             sleep(look).await;
             let now = tracker.received_count();
             if now != count {
-                (count, moved) = (now, Instant::now());
+                count = now;
+                moved = Instant::now();
             }
         }
     }

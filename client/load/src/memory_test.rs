@@ -147,7 +147,8 @@ async fn load_generator_finds_no_violation_in_a_correct_queue() {
     let outcome = run.finish().await;
     assert_eq!((outcome.published.error, outcome.received.error), (None, None));
     assert!(outcome.findings.exactly_once_in_order(0), "{:?}", outcome.findings);
-    let (published, received) = (outcome.published.messages, outcome.received.messages);
+    let published = outcome.published.messages;
+    let received = outcome.received.messages;
     assert!(published > 0 && received > 0 && outcome.findings.confirmed >= published.min(received));
     assert!(memory.queue.lock().longest <= 8, "producers hold back: {}", memory.queue.lock().longest);
 }
@@ -177,7 +178,8 @@ async fn load_generator_reports_rejected_publishes_and_ended_streams_as_errors()
 #[tokio::test]
 async fn backlog_reaches_the_requested_length_and_drains() {
     // Without a window of ours: the producers have their own.
-    let (memory, load) = (Memory::default(), Load { window: None, producers: 3, ..load() });
+    let memory = Memory::default();
+    let load = Load { window: None, producers: 3, ..load() };
     let backlog = Backlog::make(&memory, load, 1001).await.unwrap();
     assert_eq!(memory.queue.lock().messages.len(), 1001);
     let mut run = backlog.drain(&memory).await.unwrap();
@@ -190,7 +192,8 @@ async fn backlog_reaches_the_requested_length_and_drains() {
 
 #[tokio::test]
 async fn load_runs_at_the_requested_rate() {
-    let (memory, load) = (Memory::default(), Load { rate: Some(1000), ..load() });
+    let memory = Memory::default();
+    let load = Load { rate: Some(1000), ..load() };
     let run = Run::publish(&memory, load).await.unwrap();
     let clock = run.clock();
     assert_eq!((clock.from - clock.start, clock.to - clock.from), (load.warmup, load.measured));

@@ -34,7 +34,8 @@ pub struct Orders {
 impl Orders {
     /// Bodies of `size` bytes, or [`ORDER_BYTES_MIN`] if that is larger.
     pub fn new(size: usize) -> Self {
-        let (tail_bytes, mut noise) = (size.max(ORDER_BYTES_MIN) - HEAD_BYTES, Noise::default());
+        let tail_bytes = size.max(ORDER_BYTES_MIN) - HEAD_BYTES;
+        let mut noise = Noise::default();
         let tails = (0..POOL_BYTES.div_ceil(tail_bytes)).map(|_| tail(tail_bytes, &mut noise));
         Self { tails: String::from_iter(tails).into_bytes(), tail_bytes }
     }
@@ -54,7 +55,8 @@ impl Orders {
 
 /// The binary header of a JSON body; `None` for any other body.
 pub(crate) fn header(body: &[u8]) -> Option<[u8; BYTES_MIN]> {
-    let (digits, mut header) = (body.strip_prefix(OPENING)?.get(..2 * BYTES_MIN)?, [0; BYTES_MIN]);
+    let digits = body.strip_prefix(OPENING)?.get(..2 * BYTES_MIN)?;
+    let mut header = [0; BYTES_MIN];
     for (byte, pair) in header.iter_mut().zip(digits.chunks(2)) {
         *byte = u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok()?;
     }
@@ -63,7 +65,8 @@ pub(crate) fn header(body: &[u8]) -> Option<[u8; BYTES_MIN]> {
 
 /// As many fields and items as fit, and a note that makes the length exact.
 fn tail(length: usize, noise: &mut Noise) -> String {
-    let (mut text, room) = (String::from(SEPARATOR), length - NOTE.0.len() - NOTE.1.len());
+    let mut text = String::from(SEPARATOR);
+    let room = length - NOTE.0.len() - NOTE.1.len();
     for field in fields(noise) {
         if text.len() + field.len() <= room {
             text.push_str(&field);
@@ -89,7 +92,8 @@ fn tail(length: usize, noise: &mut Noise) -> String {
 }
 
 fn fields(noise: &mut Noise) -> [String; 6] {
-    let (name, number) = (noise.word(NAMES), noise.below(1_000_000));
+    let name = noise.word(NAMES);
+    let number = noise.below(1_000_000);
     let [month, day, hour, minute, second] = [12, 28, 23, 59, 59].map(|end| 1 + noise.below(end));
     [
         format!(r#""id":"{:016x}","#, noise.next()),
@@ -144,7 +148,8 @@ mod tests {
     #[test]
     fn generated_orders_are_unique_json_documents_of_the_requested_size() {
         for size in [ORDER_BYTES_MIN + 30, 1024] {
-            let (orders, mut ids) = (Orders::new(size), BTreeSet::new());
+            let orders = Orders::new(size);
+            let mut ids = BTreeSet::new();
             for seq in 0..200 {
                 let payload = Payload { producer: 3, seq, sent: Duration::from_nanos(123_456_789) };
                 let body = orders.encode(payload);

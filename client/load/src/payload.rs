@@ -13,7 +13,8 @@ pub const BYTES_MIN: usize = 20;
 pub(crate) const POOL_BYTES: usize = 4 << 20;
 
 static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {
-    let (mut pool, mut noise) = (vec![0; POOL_BYTES], Noise::default());
+    let mut pool = vec![0; POOL_BYTES];
+    let mut noise = Noise::default();
     pool.chunks_exact_mut(8).for_each(|word| word.copy_from_slice(&noise.next().to_le_bytes()));
     pool
 });
@@ -53,7 +54,8 @@ impl Payload {
         let mut body = BytesMut::with_capacity(size);
         body.put_slice(&self.header());
         let begin = self.place(POOL_BYTES.div_ceil(size.max(1))) * size;
-        let (mut rest, mut left) = (&NOISE[begin..], size.saturating_sub(body.len()));
+        let mut rest = &NOISE[begin..];
+        let mut left = size.saturating_sub(body.len());
         while left > 0 {
             let part = &rest[..left.min(rest.len())];
             body.put_slice(part);

@@ -86,7 +86,8 @@ impl Phase {
 
     /// How many messages a producer sends at most.
     pub(crate) fn share(&self, producer: u32) -> u64 {
-        let (producer, producers) = (u64::from(producer), u64::from(self.load.producers));
+        let producer = u64::from(producer);
+        let producers = u64::from(self.load.producers);
         self.total.map_or(u64::MAX, |total| total / producers + u64::from(producer < total % producers))
     }
 

@@ -76,7 +76,8 @@ mod tests {
 
     #[test]
     fn merging_load_statistics_combines_counts_errors_and_latencies() {
-        let (mut total, mut other) = (Tally::default(), Tally::default());
+        let mut total = Tally::default();
+        let mut other = Tally::default();
         assert_eq!(total.percentiles(), None);
         other.messages = 3;
         other.failed("closing", &"gone");

@@ -358,7 +358,8 @@ impl DiskState {
 
 impl ReplicaStatus {
     pub(crate) fn from_wire(wire: v1::ReplicaStatus) -> Self {
-        let (role, disk) = (Role::from_wire(wire.role()), DiskState::from_wire(wire.disk()));
+        let role = Role::from_wire(wire.role());
+        let disk = DiskState::from_wire(wire.disk());
         Self {
             name: wire.name,
             id: wire.id,

@@ -179,7 +179,8 @@ impl QueueInfo {
 
 impl QueueDetails {
     pub(crate) fn from_wire(wire: v1::Queue, applied_index: u64) -> Self {
-        let (partitions, is_topic) = (wire.partitions.min(PARTITIONS_MAX), wire.is_topic);
+        let partitions = wire.partitions.min(PARTITIONS_MAX);
+        let is_topic = wire.is_topic;
         Self {
             compression: Compression::of(wire.settings.as_ref()),
             queue: QueueInfo::from_wire(wire, applied_index),

@@ -162,7 +162,8 @@ impl Actor {
     }
 
     async fn drive(&mut self, mut stream: Stream) -> End {
-        let (mut heard, mut silence) = (Instant::now(), Silence::new());
+        let mut heard = Instant::now();
+        let mut silence = Silence::new();
         let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut probe: Fuse<BoxFuture<'static, bool>> = Fuse::terminated();
@@ -174,7 +175,8 @@ impl Actor {
         while stream.mode == self.opener.mode() {
             self.todo.retiring.clear();
             self.todo.wake();
-            let (send, is_awaited) = (self.todo.has_next(), self.todo.is_awaited());
+            let send = self.todo.has_next();
+            let is_awaited = self.todo.is_awaited();
             let room = is_awaited || self.shared.has_room(self.opener.attach.credit);
             tokio::select! {
                 biased;
@@ -223,7 +225,8 @@ impl Actor {
                     }
                     let owes = self.todo.settles.has_sent() || self.todo.detach_sent;
                     if owes && probe.is_terminated() && silence.doubts() {
-                        let (router, leader) = (self.opener.router.clone(), stream.leader.clone());
+                        let router = self.opener.router.clone();
+                        let leader = stream.leader.clone();
                         probe = async move { router.moved_from(&leader).await }.boxed().fuse();
                     }
                 }
@@ -411,7 +414,9 @@ impl Todo {
                 }
                 Command::Discards(discards) => attach.discards = discards,
                 Command::Retire(waiter) => {
-                    (attach.credit, attach.role, self.credit) = (0, v1::ConsumerRole::Passive.into(), None);
+                    attach.credit = 0;
+                    attach.role = v1::ConsumerRole::Passive.into();
+                    self.credit = None;
                     self.retiring.push(waiter);
                 }
                 Command::Settled(waiter) => self.waiters.push(waiter),

@@ -74,7 +74,9 @@ impl<T> Delivery<T> {
     pub fn by_hand(message: impl Into<Message<T>>) -> Self {
         let Message { value, meta } = message.into();
         let lease = Held::new(1, 1, meta.key.clone(), Arc::new(Common::by_hand()));
-        let (position, token, attempt) = (1, 1, 1);
+        let position = 1;
+        let token = 1;
+        let attempt = 1;
         Self {
             position,
             token,

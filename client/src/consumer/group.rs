@@ -90,7 +90,8 @@ impl Group {
     /// Returns the group and its supervisor.
     pub(super) fn attach(settings: Settings) -> BoxFuture<'static, Result<Supervised, Error>> {
         Box::pin(async move {
-            let (mut turns, mut partitions) = (Turns::new(settings.attach.credit, settings.floor), 0);
+            let mut turns = Turns::new(settings.attach.credit, settings.floor);
+            let mut partitions = 0;
             let mut opener = Opener::new(settings.calls.router.clone(), settings.attach.clone());
             let stream = loop {
                 match opener.attach(settings.calls.deadline()).await.map_err(Failed::of_change) {
@@ -100,9 +101,12 @@ impl Group {
                 turns.set_partitions(partitions as usize);
                 opener = settings.opener(0, partitions, turns.share(0));
             };
-            let (calls, queue) = (settings.calls.clone(), settings.attach.queue.clone());
+            let calls = settings.calls.clone();
+            let queue = settings.attach.queue.clone();
             let lease = Duration::from_millis(stream.attached.lease_ms);
-            let (sessions, is_closing, has_ended) = (Vec::new(), false, false);
+            let sessions = Vec::new();
+            let is_closing = false;
+            let has_ended = false;
             let state = State { settings, sessions, turns, next: 0, waker: None, is_closing, has_ended };
             let group = Arc::new(Self { lease, signal: Arc::default(), state: Mutex::new(state) });
             group.start(&mut group.state.lock(), opener, Some(stream));
@@ -148,7 +152,8 @@ impl Group {
 
     /// Follows the queue's count. That is lower only if the queue was deleted and created again.
     pub(super) fn resize(&self, partitions: u32) {
-        let (mut state, count) = (self.state.lock(), partitions.max(1) as usize);
+        let mut state = self.state.lock();
+        let count = partitions.max(1) as usize;
         if state.is_closing || count == state.sessions.len() {
             return;
         }
@@ -321,7 +326,8 @@ impl State {
                 }
                 Poll::Ready(next) => next.and_then(Result::err),
             };
-            (self.has_ended, self.is_closing) = (true, true);
+            self.has_ended = true;
+            self.is_closing = true;
             self.turns.set_credit(0);
             self.send_credits();
             return Poll::Ready(error.map(Err));

@@ -318,7 +318,8 @@ impl Drop for Held {
         }
         self.common.shared.let_go(self.token);
         if !*self.excused.get_mut() && !self.common.commands.is_closed() {
-            let (queue, position) = (self.place().queue.as_str(), self.position);
+            let queue = self.place().queue.as_str();
+            let position = self.position;
             tracing::warn!(queue, position, "delivery dropped without being settled; it stays leased");
         }
     }

@@ -188,7 +188,8 @@ impl Settles {
         shared.synced(at, settled.now_ms);
         let over = items.iter().filter(|item| item.outcome != v1::Outcome::Extend);
         let tokens: Vec<u64> = over.map(|item| item.token).collect();
-        let (mut done, mut extended) = (0, Vec::new());
+        let mut done = 0;
+        let mut extended = Vec::new();
         shared.revoke_with(&settled.revoked);
         let refused = refused_of(&items, &settled.refused);
         for item in items {
@@ -220,7 +221,8 @@ impl Settles {
 
     /// The stream is lost: what was sent without an answer goes out again, first and in its order.
     pub(super) fn rewind(&mut self) {
-        (self.ask, self.asked) = (false, None);
+        self.ask = false;
+        self.asked = None;
         let sent: Vec<Item> =
             std::mem::take(&mut self.sent).into_values().flat_map(|sent| sent.items).collect();
         for mut item in sent.into_iter().rev() {

@@ -134,7 +134,8 @@ impl Shared {
         }
         for waiting in &mut state.ready {
             if let Some(due) = leases.get(&waiting.delivery.token) {
-                (waiting.due, waiting.extending) = (*due, None);
+                waiting.due = *due;
+                waiting.extending = None;
             }
         }
     }

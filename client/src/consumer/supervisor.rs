@@ -21,7 +21,9 @@ pub(super) async fn run(group: Arc<Group>, signal: Arc<Signal>, calls: Caller, q
     let mut counting = Fuse::terminated();
     loop {
         if counting.is_terminated() {
-            let (calls, queue, at) = (&calls, &queue, recount_at(group.partitions()));
+            let calls = &calls;
+            let queue = &queue;
+            let at = recount_at(group.partitions());
             let count = async move {
                 tokio::time::sleep_until(at).await;
                 recount(calls, queue).await

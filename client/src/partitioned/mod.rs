@@ -72,7 +72,8 @@ pub(crate) fn lacks_definition(error: &Error) -> bool {
 
 /// Reads how many partitions a queue has; 0 if it has none, which is also what an older server says.
 pub(crate) async fn count(calls: &Caller, queue: &str, deadline: Instant) -> Result<u32, Error> {
-    let (namespace, name) = (calls.namespace(), queue.into());
+    let namespace = calls.namespace();
+    let name = queue.into();
     let request = v1::ShowQueueRequest { namespace, name, check: false, partitions_only: true };
     let shown = calls.read_by(deadline, request).await?;
     Ok(shown.queue.map_or(0, |queue| queue.partitions.min(PARTITIONS_MAX)))
@@ -132,7 +133,8 @@ pub(crate) async fn patiently<T, F: Future<Output = Result<T, Error>>>(
     calls: Caller,
     call: impl Fn(Caller) -> F,
 ) -> Result<T, Error> {
-    let (until, mut backoff) = (Instant::now() + DEFINITION_TIMEOUT.min(calls.timeout), Backoff::new());
+    let until = Instant::now() + DEFINITION_TIMEOUT.min(calls.timeout);
+    let mut backoff = Backoff::new();
     loop {
         match call(calls.clone()).await {
             Err(error) if lacks_definition(&error) && calls.bound() != Some(0) && Instant::now() < until => {}

@@ -97,7 +97,8 @@ impl Turns {
 
     /// The application took a message. Returns whether that ends the partition's turn.
     pub(crate) fn taken(&mut self, partition: usize) -> bool {
-        (self.releases[partition], self.misses) = (0, 0);
+        self.releases[partition] = 0;
+        self.misses = 0;
         self.invited.retain(|(invited, _)| *invited != partition);
         let ends = !self.waiting.is_empty() && !self.waiting.contains(&partition);
         if ends {
@@ -179,8 +180,10 @@ mod tests {
 
     #[tokio::test]
     async fn partitions_take_turns_receiving_credit_once_the_prefetch_limit_is_exceeded() {
-        let (mut turns, start) = (turns(1, 3), Instant::now());
-        let (full, idle) = (loads([(1, 0), (0, 1), (0, 1)]), loads([(0, 0); 3]));
+        let mut turns = turns(1, 3);
+        let start = Instant::now();
+        let full = loads([(1, 0), (0, 1), (0, 1)]);
+        let idle = loads([(0, 0); 3]);
         assert!(turns.step(&full, 1, start).is_empty());
         let now = start + GRACE;
         assert_eq!(turns.step(&full, 1, now), [1, 2]);

@@ -241,7 +241,8 @@ impl Actor {
 
     /// Whether another node leads by now.
     fn ask_the_others(&self, stream: &Stream) -> Fuse<BoxFuture<'static, bool>> {
-        let (router, leader) = (self.opener.router.clone(), stream.leader.clone());
+        let router = self.opener.router.clone();
+        let leader = stream.leader.clone();
         async move { router.moved_from(&leader).await }.boxed().fuse()
     }
 
@@ -271,7 +272,9 @@ impl Actor {
                 self.shared.note_relays(&receipt);
                 let freed = self.ledger.confirm(&receipt).ok_or_else(|| mismatch("a receipt"))?;
                 self.backoff.reset();
-                (self.obstacle, self.transit, self.is_gone) = (None, None, false);
+                self.obstacle = None;
+                self.transit = None;
+                self.is_gone = false;
                 self.shared.free(freed);
                 Ok(false)
             }
@@ -281,7 +284,8 @@ impl Actor {
     }
 
     fn refused(&mut self, refused: v1::PublishRefused) -> Result<bool, End> {
-        let (first_seq, count) = (refused.first_seq, u64::from(refused.count));
+        let first_seq = refused.first_seq;
+        let count = u64::from(refused.count);
         let refusal = refusal(refused.refusal);
         if refusal.reason == Reason::InTransit {
             self.transit = Some(Error::Refused(refusal.clone()));

@@ -312,7 +312,8 @@ impl Ledger {
             return Some(Vec::new()); // answered before
         }
         let at = self.batches.iter().take(self.sent).position(|batch| batch.first_seq == first_seq)?;
-        let (mut end, mut left) = (at, count);
+        let mut end = at;
+        let mut left = count;
         while left > 0 {
             let batch = self.batches.get(end).filter(|_| end < self.sent)?;
             left = left.checked_sub(batch.items.len() as u64)?;

@@ -11,7 +11,8 @@ fn cutting(messages: usize, bytes: usize) -> Cutting {
 fn item(body: &str) -> (Item, Answer) {
     let (reply, answer) = oneshot::channel();
     let message = Bytes::copy_from_slice(body.as_bytes());
-    let (share, now) = (bytes(&message) as u32, Instant::now());
+    let share = bytes(&message) as u32;
+    let now = Instant::now();
     (Item { share, message, handed_in: now, deadline: now, reply, detour: None }, answer)
 }
 

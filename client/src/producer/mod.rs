@@ -192,10 +192,12 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
             linger: self.linger,
             window: (self.window as usize, window_bytes as usize),
         };
-        let (queue, timeout) = (self.queue.as_str().into(), calls.timeout);
+        let queue = self.queue.as_str().into();
+        let timeout = calls.timeout;
         // A stored prefix can be promised only by a single session.
         let is_direct = !is_named && !self.ends_with_refusal && calls.bound().is_none();
-        let (name, ends_with_refusal) = (session.clone(), self.ends_with_refusal);
+        let name = session.clone();
+        let ends_with_refusal = self.ends_with_refusal;
         let settings =
             Settings { calls, queue: self.queue, name, ttl_ms, cutting, ends_with_refusal, is_direct };
         let sessions = Sessions::new(settings, opener, stream);

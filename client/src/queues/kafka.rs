@@ -13,7 +13,8 @@ impl Queues {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`; [`Error::NoLeader`].
     pub async fn kafka_offsets(&self, group: Option<&str>) -> Result<(Vec<KafkaOffset>, bool), Error> {
-        let (namespace, group) = (self.calls.namespace(), group.unwrap_or_default().into());
+        let namespace = self.calls.namespace();
+        let group = group.unwrap_or_default().into();
         let found = self.calls.read(v1::ListKafkaOffsetsRequest { namespace, group }).await?;
         Ok((found.offsets.into_iter().map(KafkaOffset::from_wire).collect(), found.more))
     }

@@ -230,7 +230,8 @@ impl Queues {
     /// Same as [`Queues::update`]; [`Error::Protocol`] if the server does not support compression.
     pub async fn set_compression(&self, name: &str, compression: Compression) -> Result<bool, Error> {
         loop {
-            let (namespace, name) = (self.calls.namespace(), name.to_owned());
+            let namespace = self.calls.namespace();
+            let name = name.to_owned();
             let show = v1::ShowQueueRequest {
                 namespace: namespace.clone(),
                 name: name.clone(),
@@ -289,7 +290,9 @@ impl Queues {
     async fn change_time(&self, queue: &str, message: Which, deliver_at_ms: u64) -> Result<(), Error> {
         let (position, id) = message.named();
         let change = |calls: Caller| {
-            let (namespace, queue, id) = (calls.namespace(), queue.to_owned(), id.clone());
+            let namespace = calls.namespace();
+            let queue = queue.to_owned();
+            let id = id.clone();
             let request = v1::RescheduleRequest { namespace, queue, position, deliver_at_ms, id };
             async move { calls.change(request).await.map(drop) }
         };
@@ -327,7 +330,8 @@ impl Queues {
         which: &Selector,
         from_position: u64,
     ) -> Result<Peeked, Error> {
-        let (subscription, state) = (subscription.to_owned(), Some(MessageState::Parked));
+        let subscription = subscription.to_owned();
+        let state = Some(MessageState::Parked);
         let from_position = from_position.max(which.from_position);
         let what = Peek { subscription, from_position, count: PAGE_MAX, state };
         let mut page = self.peek(queue, &what).await?;
@@ -356,9 +360,11 @@ impl Queues {
     /// (tracing is disabled); [`Error::NoLeader`].
     pub async fn trace(&self, queue: &str, position: u64) -> Result<Vec<MessageEvent>, Error> {
         let deadline = self.calls.deadline();
-        let (mut events, mut from) = (Vec::new(), 0);
+        let mut events = Vec::new();
+        let mut from = 0;
         loop {
-            let (namespace, queue) = (self.calls.namespace(), queue.to_owned());
+            let namespace = self.calls.namespace();
+            let queue = queue.to_owned();
             let request = v1::TraceRequest { namespace, queue, position, from };
             let page = self.calls.read_by(deadline, request).await?;
             events.extend(page.events.into_iter().map(MessageEvent::from_wire));

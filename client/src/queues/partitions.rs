@@ -93,7 +93,8 @@ impl Queues {
         partitions: u32,
         shards: u32,
     ) -> Result<Q::Answer, Error> {
-        let (mut deadline, mut backoff) = (None, Backoff::new());
+        let mut deadline = None;
+        let mut backoff = Backoff::new();
         loop {
             let error = match self.calls.change_slowly(request.clone()).await {
                 Err(error) if error.reason() == Some(&Reason::TooFewPartitions) => error,
@@ -223,7 +224,8 @@ async fn listed(calls: Caller) -> Result<Vec<QueueDetails>, Error> {
         let after = queues.last().map(|last| last.queue.name.clone()).unwrap_or_default();
         let request = v1::ListQueuesRequest { namespace: calls.namespace(), after, limit: 0 };
         let page = calls.read_by(deadline, request).await?;
-        let (more, index) = (page.more && !page.queues.is_empty(), page.applied_index);
+        let more = page.more && !page.queues.is_empty();
+        let index = page.applied_index;
         queues.extend(page.queues.into_iter().map(|queue| QueueDetails::from_wire(queue, index)));
         if !more {
             return Ok(queues);

@@ -163,7 +163,8 @@ impl Log {
         let as_published = meta.delay.map(|delay| at(published_at_ms) + delay).or(meta.deliver_at);
         // A time that had passed at the publish counts as the time of the publish.
         if due_at_ms != 0 && as_published.is_some_and(|time| time.max(at(published_at_ms)) != at(due_at_ms)) {
-            (meta.delay, meta.deliver_at) = (None, Some(at(due_at_ms)));
+            meta.delay = None;
+            meta.deliver_at = Some(at(due_at_ms));
         }
         Ok(StoredMessage { position, published_at_ms, missing, meta, content_type, body })
     }
@@ -194,7 +195,8 @@ impl Log {
         match part {
             Ok(Some(part)) => {
                 self.backoff.reset();
-                (self.next, self.has_begun) = (part.next, true);
+                self.next = part.next;
+                self.has_begun = true;
                 for gap in part.missing {
                     match self.missing.back_mut() {
                         Some(last) if last.end == gap.from => last.end = gap.to,

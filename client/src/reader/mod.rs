@@ -153,7 +153,9 @@ impl Reader {
         }
         self.partitions = self.partitions.max(partitions);
         if self.follow {
-            let (calls, queue, at) = (self.calls.clone(), self.queue.clone(), recount_at(self.partitions));
+            let calls = self.calls.clone();
+            let queue = self.queue.clone();
+            let at = recount_at(self.partitions);
             self.running.get_mut().push(Box::pin(async move {
                 tokio::time::sleep_until(at).await;
                 Event::Counted(recount(&calls, &queue).await)
@@ -163,7 +165,8 @@ impl Reader {
 
     fn read(&mut self, partition: u32, mut log: Box<Log>) {
         // Partition 0 reports it if the queue is really gone.
-        let (follow, is_added) = (self.follow, partition > 0);
+        let follow = self.follow;
+        let is_added = partition > 0;
         self.running.get_mut().push(Box::pin(async move {
             loop {
                 match log.next().await {

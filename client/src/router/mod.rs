@@ -147,7 +147,8 @@ impl ShardRouter {
         let mut sibling =
             Self::new(known.addresses.clone(), self.connector.clone(), credentials, self.random.clone());
         sibling.known.get_mut().given = known.given;
-        (sibling.headers.shard, sibling.lane) = (lane.0, lane);
+        sibling.headers.shard = lane.0;
+        sibling.lane = lane;
         sibling
     }
 
@@ -194,9 +195,14 @@ impl ShardRouter {
         F: Fn(Channel, Link) -> Fut,
         Fut: Future<Output = Result<T, Status>>,
     {
-        let (started, mut backoff) = (Instant::now(), Backoff::new());
-        let (mut maybe_applied, mut hops, mut asked, mut busy) = (false, 0, 0, None);
-        let (lane, mut redirect) = (self.lane, None);
+        let started = Instant::now();
+        let mut backoff = Backoff::new();
+        let mut maybe_applied = false;
+        let mut hops = 0;
+        let mut asked = 0;
+        let mut busy = None;
+        let lane = self.lane;
+        let mut redirect = None;
         loop {
             let (address, (channel, channel_made)) =
                 self.pick().map_err(|error| Failed { error, maybe_applied })?;
@@ -248,7 +254,8 @@ impl ShardRouter {
             };
             // A whole round goes by without a pause: whoever is alive is found at once.
             if pause && (busy.is_some() || asked >= self.known.lock().addresses.len()) {
-                (asked, hops) = (0, 0);
+                asked = 0;
+                hops = 0;
                 tokio::time::sleep_until(deadline.min(Instant::now() + backoff.wait(self.random()))).await;
             }
         }
@@ -268,7 +275,8 @@ impl ShardRouter {
         Fut: Future<Output = Result<T, Status>>,
     {
         let started = Instant::now();
-        let (mut backoff, mut patience) = (Backoff::new(), ATTEMPT_FIRST);
+        let mut backoff = Backoff::new();
+        let mut patience = ATTEMPT_FIRST;
         loop {
             let mut left: VecDeque<Address> = match &only {
                 Some(only) => [only.clone()].into(),
@@ -396,7 +404,8 @@ impl ShardRouter {
         if is_new {
             // The endpoints that the user gave are the most likely to be reachable.
             let mut known = self.known.lock();
-            (known.next, known.members_from) = (0, None);
+            known.next = 0;
+            known.members_from = None;
         }
         is_new
     }
@@ -429,7 +438,8 @@ impl ShardRouter {
         let behind = Address::parse(&self.headers.redirects.unreachable()?).ok()?;
         if behind != *answered && self.headers.redirects.take_probe() {
             let (channel, _) = self.channel(&behind).ok()?;
-            let (redirects, address) = (self.headers.redirects.clone(), behind.clone());
+            let redirects = self.headers.redirects.clone();
+            let address = behind.clone();
             // In the background, since an unreachable address may take until the timeout.
             tokio::spawn(async move { members(channel).await.map(|_| redirects.forget(address.as_str())) });
         }

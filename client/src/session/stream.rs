@@ -116,7 +116,8 @@ impl Commits {
             return None;
         }
         let (answer, answered) = oneshot::channel();
-        let (mut job, mut current) = ((request, answer), self.0.lock());
+        let mut job = (request, answer);
+        let mut current = self.0.lock();
         match current.as_ref().filter(|(to, _)| to == link) {
             Some((_, Way::Unary { until })) if Instant::now() < *until => return None,
             Some((_, Way::Stream(jobs))) => match jobs.send(job) {

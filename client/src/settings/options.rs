@@ -98,7 +98,8 @@ impl SubscriptionOptions {
     pub(crate) fn to_wire(&self) -> v1::SubscriptionOptions {
         let ms = |time: Duration| u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
         let Self { keep_status, rate, rate_period, burst, max_concurrency, limit_per } = self.clone();
-        let (keep_status_ms, rate_period_ms) = (ms(keep_status), ms(rate_period));
+        let keep_status_ms = ms(keep_status);
+        let rate_period_ms = ms(rate_period);
         v1::SubscriptionOptions { keep_status_ms, rate, rate_period_ms, burst, max_concurrency, limit_per }
     }
 

@@ -148,7 +148,8 @@ impl Topology {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`.
     pub async fn exchanges(&self) -> Result<Vec<Exchange>, Error> {
-        let (deadline, mut all) = (self.calls.deadline(), Vec::<Exchange>::new());
+        let deadline = self.calls.deadline();
+        let mut all = Vec::<Exchange>::new();
         loop {
             let after = all.last().map(|last| last.name.clone()).unwrap_or_default();
             let request = v1::ListExchangesRequest { namespace: self.calls.namespace(), after, name: None };
@@ -217,7 +218,9 @@ impl Topology {
     }
 
     async fn bindings(&self, name: &str, to_queue: bool, only_stopped: bool) -> Result<Vec<Binding>, Error> {
-        let (deadline, mut all, mut cursor) = (self.calls.deadline(), Vec::new(), Bytes::new());
+        let deadline = self.calls.deadline();
+        let mut all = Vec::new();
+        let mut cursor = Bytes::new();
         loop {
             let request = v1::ListBindingsRequest {
                 namespace: self.calls.namespace(),

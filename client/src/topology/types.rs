@@ -216,7 +216,8 @@ impl Exchange {
             ExchangeKind::Other(number) => number,
             known => KINDS.iter().take_while(|(kind, _)| *kind != known).count() as i32,
         };
-        let (alternate, labels) = (alternate.unwrap_or_default(), labels_out(labels));
+        let alternate = alternate.unwrap_or_default();
+        let labels = labels_out(labels);
         v1::Exchange { name, kind, auto_delete, internal, alternate, labels, delays }
     }
 
@@ -231,7 +232,9 @@ impl Exchange {
 impl Binding {
     /// A binding from an exchange to a queue.
     pub fn new(source: impl Into<String>, target: impl Into<String>, key: impl Into<String>) -> Self {
-        let (source, target, key) = (source.into(), target.into(), key.into());
+        let source = source.into();
+        let target = target.into();
+        let key = key.into();
         Self {
             source,
             target,

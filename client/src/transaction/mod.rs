@@ -161,7 +161,8 @@ impl Transaction {
     pub(crate) fn new(core: Core) -> Self {
         let namespace = core.calls.namespace();
         let parts = v1::TransactRequest { namespace, ..v1::TransactRequest::default() };
-        let (acks, leases) = (Vec::new(), Leases::default());
+        let acks = Vec::new();
+        let leases = Leases::default();
         Self { core, parts, acks, leases, spoilt: None, forgotten: None, jobs: Vec::new() }
     }
 
@@ -215,7 +216,8 @@ impl Transaction {
     /// means `default`. The consumer does not learn of this acknowledgement, and may yield the message
     /// again after a leader change; prefer [`ack`](Self::ack). A partitioned queue needs a bound client.
     pub fn ack_lease(mut self, queue: &str, subscription: &str, position: u64, token: u64) -> Self {
-        let (queue, subscription) = (queue.to_owned(), subscription.to_owned());
+        let queue = queue.to_owned();
+        let subscription = subscription.to_owned();
         let range = v1::SettleRange {
             first_position: position,
             count: 1,
@@ -251,9 +253,11 @@ impl Transaction {
 
     /// Parks a delivery, under the same conditions as [`Transaction::ack`].
     pub fn park<T>(self, delivery: &Delivery<T>, reason: &str) -> Self {
-        let (before, mut all) = (self.parts.settle.len(), self.ack(delivery));
+        let before = self.parts.settle.len();
+        let mut all = self.ack(delivery);
         if let Some(range) = all.parts.settle.get_mut(before).and_then(|lease| lease.range.as_mut()) {
-            (range.outcome, range.reason) = (v1::Outcome::Park.into(), failure::cut_reason(reason).into());
+            range.outcome = v1::Outcome::Park.into();
+            range.reason = failure::cut_reason(reason).into();
         }
         all
     }
@@ -276,7 +280,8 @@ impl Transaction {
                 match last {
                     Some(last) => last.messages.push(encoded),
                     None => {
-                        let (queue, messages) = (queue.to_owned(), vec![encoded]);
+                        let queue = queue.to_owned();
+                        let messages = vec![encoded];
                         self.parts.publish.push(v1::PublishTo { queue, messages });
                     }
                 }
@@ -350,7 +355,8 @@ impl Transaction {
     /// # }
     /// ```
     pub fn take_parked(mut self, queue: &str, subscription: &str, position: u64) -> Self {
-        let (queue, subscription) = (queue.to_owned(), subscription.to_owned());
+        let queue = queue.to_owned();
+        let subscription = subscription.to_owned();
         self.parts.take_parked.push(v1::TakeParked { queue, subscription, position });
         self
     }
@@ -407,7 +413,8 @@ impl Transaction {
 
     /// Requires the subscription (empty means `default`) to have fewer than `length` unfinished messages.
     pub fn require_length_below(self, queue: &str, subscription: &str, length: u64) -> Self {
-        let (queue, subscription) = (queue.to_owned(), subscription.to_owned());
+        let queue = queue.to_owned();
+        let subscription = subscription.to_owned();
         self.require(Condition::LengthBelow(v1::RequireLengthBelow { queue, subscription, length }))
     }
 
@@ -459,6 +466,7 @@ impl Transaction {
 }
 
 fn is_of<T>(lease: &v1::SettleLease, delivery: &Delivery<T>) -> bool {
-    let (place, token) = (delivery.place(), lease.range.as_ref().map(|range| range.first_token));
+    let place = delivery.place();
+    let token = lease.range.as_ref().map(|range| range.first_token);
     lease.queue == place.queue && lease.subscription == place.subscription && token == Some(delivery.token)
 }

@@ -43,9 +43,10 @@ impl Leases {
 impl Transaction {
     /// Binds the transaction to the partition of its leases.
     pub(super) fn place(&mut self) -> Result<(), Error> {
-        let (Some(partition), bound) = (self.leases.partition, self.core.calls.bound()) else {
+        let Some(partition) = self.leases.partition else {
             return Ok(());
         };
+        let bound = self.core.calls.bound();
         if let Some(other) = self.leases.other {
             let why = format!("the transaction has leases in the partitions {partition} and {other}");
             return Err(cross(why, "use one transaction for each partition"));

@@ -91,7 +91,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Batches<T, C> {
         if size as u64 > SETTLE_MESSAGES_MAX {
             return Err(Error::Config(format!("batch size must be 1 to {SETTLE_MESSAGES_MAX}")));
         }
-        let (credit, pace) = (worker.credit()?, RateLimiter::new(worker.rate)?);
+        let credit = worker.credit()?;
+        let pace = RateLimiter::new(worker.rate)?;
         let Worker { core, consumer, grace, rules, .. } = worker;
         let mut stop = std::pin::pin!(maybe_done(stop.map(drop)));
         let consumer = consumer.credit(credit).credit_floor(size as u32);
@@ -165,7 +166,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         size: usize,
         linger: Duration,
     ) -> Result<(), Error> {
-        let (mut until, mut partition) = (None, 0);
+        let mut until = None;
+        let mut partition = 0;
         while batch.len() < size {
             let next = match until {
                 None => self.first().await.inspect(|_| self.consumer.extend_untaken()),
@@ -256,7 +258,9 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
             batch.iter().map(|delivery| Job::new(delivery.clone(), self.core.clone())).unzip();
         endings.extend(new);
         let first = &batch[0];
-        let (queue, subscription, messages) = (first.queue(), first.subscription(), batch.len());
+        let queue = first.queue();
+        let subscription = first.subscription();
+        let messages = batch.len();
         let span = tracing::info_span!("handle_batch", queue, subscription, messages);
         let work = span.in_scope(|| catch_unwind(AssertUnwindSafe(|| Box::pin(handler(jobs.clone())))));
         let work = async move {

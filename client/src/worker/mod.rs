@@ -100,7 +100,8 @@ pub struct Worker<T, C> {
 
 impl<T, C> Worker<T, C> {
     pub(crate) fn new(core: Core, consumer: ConsumerBuilder<T, C>) -> Self {
-        let (grace, rules) = (Duration::from_secs(15), Rules::default());
+        let grace = Duration::from_secs(15);
+        let rules = Rules::default();
         Self { core, consumer, concurrency: 16, prefetch: None, grace, rate: None, rules }
     }
 
@@ -229,7 +230,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Worker<T, C> {
         H: Fn(Job<T>) -> F,
         F: Future<Output: Into<Handled>> + Send + 'static,
     {
-        let (credit, pace) = (self.credit()?, RateLimiter::new(self.rate)?);
+        let credit = self.credit()?;
+        let pace = RateLimiter::new(self.rate)?;
         let Self { core, consumer, concurrency, grace, rules, .. } = self;
         let mut stop = pin!(maybe_done(stop.map(drop)));
         let Some(consumer) = attach(consumer.credit(credit), stop.as_mut()).await? else { return Ok(()) };

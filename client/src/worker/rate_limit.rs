@@ -66,7 +66,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn handlers_are_started_no_faster_than_the_rate_limit() {
         for rate in [1, 7, 1000, 50_000] {
-            let (pace, begun) = (RateLimiter::new(Some(rate)).unwrap(), Instant::now());
+            let pace = RateLimiter::new(Some(rate)).unwrap();
+            let begun = Instant::now();
             tokio::time::sleep(5 * SECOND).await;
             let mut within = 0;
             let start = Instant::now();

@@ -253,7 +253,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 Err(panic) => resume_unwind(panic), // as if it came a moment later
             }
         });
-        let (core, rules) = (self.core.clone(), self.rules);
+        let core = self.core.clone();
+        let rules = self.rules;
         let handling = Handling {
             message,
             core,
@@ -282,7 +283,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
 
     pub(super) fn report_all(&self, failures: Vec<FailedSettle>) {
         for failed in failures {
-            let (position, error) = (failed.position, failed.error);
+            let position = failed.position;
+            let error = failed.error;
             tracing::warn!(position, %error, "settle failed; the message may be redelivered");
         }
     }

@@ -15,7 +15,8 @@ const BLOCKED: Duration = Duration::from_millis(500);
 
 /// Runs a handler, as long as it may take.
 pub(super) async fn within(timeout: Option<Duration>, work: impl Future<Output = Handled>) -> Handled {
-    let (begun, mut work) = (Instant::now(), pin!(watched(work)));
+    let begun = Instant::now();
+    let mut work = pin!(watched(work));
     let mut warn_after = LONG;
     loop {
         let next = timeout.map_or(warn_after, |timeout| timeout.min(warn_after));
@@ -32,7 +33,8 @@ pub(super) async fn within(timeout: Option<Duration>, work: impl Future<Output =
 
 /// Warns once of a handler that blocks its thread.
 async fn watched<R>(work: impl Future<Output = R>) -> R {
-    let (mut work, mut warned) = (pin!(work), false);
+    let mut work = pin!(work);
+    let mut warned = false;
     poll_fn(|cx| {
         let begun = Instant::now();
         let polled = work.as_mut().poll(cx);

@@ -53,7 +53,8 @@ async fn stale_lease_fails_only_its_own_ack() {
     let mut consumer = attached(&fake).await;
     let mut taken = take(&mut consumer, 2).await.into_iter();
     fake.state.lock().leases.remove(&101);
-    let (first, second) = (taken.next().unwrap(), taken.next().unwrap());
+    let first = taken.next().unwrap();
+    let second = taken.next().unwrap();
     let answer = first.ack().await;
     assert!(matches!(answer, Err(Error::StaleLease { position: 1 })), "{answer:?}");
     second.extend(Some(Duration::from_secs(60))).await.unwrap();
@@ -65,7 +66,9 @@ async fn reconnected_consumer_resends_pending_acks() {
     let fake = leased(4).await;
     let mut consumer = attached(&fake).await;
     let mut taken = take(&mut consumer, 3).await.into_iter();
-    let (first, second, third) = (taken.next().unwrap(), taken.next().unwrap(), taken.next().unwrap());
+    let first = taken.next().unwrap();
+    let second = taken.next().unwrap();
+    let third = taken.next().unwrap();
     drop(third); // let go without a settle: shown again
     fake.state.lock().cut_settle = Some(false);
     first.ack().await.unwrap(); // lost with the stream, sent again after the resume
@@ -130,7 +133,8 @@ async fn failed_background_ack_is_reported_exactly_once() {
 
 #[tokio::test]
 async fn idle_consumer_moves_to_another_node_when_the_leader_stops_responding() {
-    let (silent, next) = (leased(0).await, leased(1).await);
+    let silent = leased(0).await;
+    let next = leased(1).await;
     let endpoints = [&silent, &next].map(|fake| format!("http://{}", fake.address));
     let client =
         quorate_client::Client::builder().endpoints(endpoints).timeout(WAIT_TIMEOUT).build().unwrap();
@@ -149,7 +153,8 @@ async fn totally_ordered_queue_redelivers_a_requeued_message_before_later_messag
         fake.state.lock().total = true;
         let mut consumer = attached(&fake).await;
         let mut taken = take(&mut consumer, 2).await.into_iter();
-        let (first, second) = (taken.next().unwrap(), taken.next().unwrap());
+        let first = taken.next().unwrap();
+        let second = taken.next().unwrap();
         first.ack().await.unwrap();
         if wait {
             second.retry().await.unwrap();

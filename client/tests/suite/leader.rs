@@ -14,7 +14,8 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[tokio::test]
 async fn follows_a_redirect_to_an_unconfigured_endpoint() {
-    let (follower, leader) = (Fake::start().await, Fake::start().await);
+    let follower = Fake::start().await;
+    let leader = Fake::start().await;
     follower.state.lock().leader_elsewhere = Some(leader.address.clone());
     let producer = follower.client(WAIT_TIMEOUT).raw_queue("q").producer().open().await.unwrap();
     producer.send(Bytes::from_static(b"a")).await.unwrap().await.unwrap();
@@ -116,10 +117,11 @@ async fn new_leader_is_found_while_a_call_to_the_unresponsive_old_leader_is_pend
     let ([silent, next], client) = in_memory(WAIT_TIMEOUT);
     next.state.lock().leader_addr = Some(silent.address.clone());
     let producer = client.raw_queue("q").producer().open().await.unwrap();
-    (silent.state.lock().silent, silent.state.lock().hold) = (true, true);
+    silent.state.lock().silent = true;
+    silent.state.lock().hold = true;
     next.state.lock().producer = silent.state.lock().producer.take();
-    let (began, receipt) =
-        (tokio::time::Instant::now(), producer.send(Bytes::from_static(b"a")).await.unwrap());
+    let began = tokio::time::Instant::now();
+    let receipt = producer.send(Bytes::from_static(b"a")).await.unwrap();
     tokio::time::sleep(Duration::from_millis(1200)).await;
     next.state.lock().leader_addr = None;
     receipt.await.unwrap();
@@ -165,10 +167,12 @@ async fn all_streams_reconnect_when_the_leaders_hostname_moves_to_a_new_host() {
             consumers.push(queue.consumer().attach().await.unwrap());
         }
 
-        (before.state.lock().silent, before.state.lock().hold) = (true, true);
+        before.state.lock().silent = true;
+        before.state.lock().hold = true;
         {
             let mut state = after.state.lock();
-            (state.log, state.leases) = (vec![Bytes::from_static(b"a")], [(101, 1)].into());
+            state.log = vec![Bytes::from_static(b"a")];
+            state.leases = [(101, 1)].into();
             state.producer = before.state.lock().producer.take();
         }
         named.lock().clone_from(&after.address);

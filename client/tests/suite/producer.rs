@@ -154,7 +154,8 @@ async fn producer_does_not_mistake_another_producers_writes_for_its_own() {
     {
         let mut state = fake.state.lock();
         state.somebody_else_publishes(b"theirs");
-        (state.hold, state.cut_after) = (false, Some(1)); // what fenced it is not told
+        state.hold = false;
+        state.cut_after = Some(1); // what fenced it is not told
     }
     fake.resume.notify_one();
     let error = pending.await.unwrap_err();
@@ -195,7 +196,8 @@ async fn resend_of_a_stored_message_is_confirmed_as_a_duplicate_once_disk_space_
     let first = stored_and_refused(&fake, &producer, "NO_SPACE").await;
     let second = producer.send(Bytes::from_static(b"b")).await.unwrap();
     fake.state.lock().refuse_batches = None;
-    let (first, second) = (first.await.unwrap(), second.await.unwrap());
+    let first = first.await.unwrap();
+    let second = second.await.unwrap();
     assert_eq!((first.position, first.duplicate, second.position, second.duplicate), (1, true, 2, false));
     assert_eq!(fake.bodies(), ["a", "b"]);
 }

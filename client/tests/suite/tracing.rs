@@ -28,7 +28,8 @@ async fn passed_on(fake: &Fake, from: &RawQueue, to: &Fake, target: RawQueue) ->
     let (done, mut finished) = mpsc::channel(1);
     let worker =
         from.worker().run_until(async move { finished.recv().await.unwrap() }, move |job: Job<Bytes>| {
-            let (target, done) = (target.clone(), done.clone());
+            let target = target.clone();
+            let done = done.clone();
             async move {
                 let next = target.producer().open().await?;
                 next.send(job.value.clone()).await?.await?;
@@ -47,12 +48,14 @@ async fn passed_on(fake: &Fake, from: &RawQueue, to: &Fake, target: RawQueue) ->
 
 #[tokio::test]
 async fn messages_published_by_a_handler_continue_the_trace_of_the_consumed_message() {
-    let (first, second) = (Fake::start().await, Fake::start().await);
+    let first = Fake::start().await;
+    let second = Fake::start().await;
     let queues = [&first, &second].map(|fake| fake.client(WAIT_TIMEOUT).raw_queue("q"));
     let [from, to] = queues.clone();
     assert!(passed_on(&first, &from, &second, to).await.is_empty(), "where no trace was begun there is none");
 
-    let (first, second) = (Fake::start().await, Fake::start().await);
+    let first = Fake::start().await;
+    let second = Fake::start().await;
     let [from, to] = [&first, &second].map(|fake| fake.client(WAIT_TIMEOUT).raw_queue("q"));
     let context: TraceContext = PARENT.parse().unwrap();
     let carried = context.clone().scope(passed_on(&first, &from, &second, to)).await;
@@ -68,7 +71,8 @@ async fn opentelemetry_context_propagates_across_queues() {
     let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("test"));
     let _guard = tracing::subscriber::set_default(tracing_subscriber::registry().with(layer));
 
-    let (first, second) = (Fake::start().await, Fake::start().await);
+    let first = Fake::start().await;
+    let second = Fake::start().await;
     let client = |fake: &Fake| {
         let builder = Client::builder().endpoints([format!("http://{}", fake.address)]);
         builder.timeout(WAIT_TIMEOUT).tracer(Otel).build().unwrap()

@@ -7,7 +7,8 @@ use crate::{Failure, Order, look};
 
 /// What was given up where, and why.
 pub fn describe(letter: &Delivery<u64>) -> String {
-    let (attempt, from) = (header(letter, "forwarded-attempt"), header(letter, "forwarded-from"));
+    let attempt = header(letter, "forwarded-attempt");
+    let from = header(letter, "forwarded-from");
     format!("order {}, attempt {attempt} in {from}: {}", letter.value, header(letter, "forwarded-reason"))
 }
 
@@ -20,7 +21,8 @@ pub fn describe(letter: &Delivery<u64>) -> String {
 /// If there is no such order, if somebody else changes it, or if there is nobody to ask.
 pub async fn correct(client: &Client, letter: Delivery<u64>, address: &str) -> Result<u64, Failure> {
     let (seen, order) = look(client, letter.value).await?;
-    let (key, corrected) = (key(letter.value), Order { address: address.into(), ..order });
+    let key = key(letter.value);
+    let corrected = Order { address: address.into(), ..order };
     client.transaction().require_unchanged(&key, Some(&seen)).put_json(&key, &corrected).commit().await?;
 
     let position = header(&letter, "forwarded-position").parse()?;

@@ -53,7 +53,9 @@ pub struct Event {
 impl Order {
     /// A new order.
     pub fn new(item: &str, card: Option<&str>, address: &str) -> Self {
-        let (item, card, address) = (item.into(), card.map(Into::into), address.into());
+        let item = item.into();
+        let card = card.map(Into::into);
+        let address = address.into();
         Self { item, card, address, status: Status::Placed }
     }
 }
@@ -80,7 +82,8 @@ pub(crate) fn step(
     (number, seen): (u64, Option<&KvEntry>),
     order: Order,
 ) -> Transaction {
-    let (key, event) = (key(number), Event { order: number, status: order.status });
+    let key = key(number);
+    let event = Event { order: number, status: order.status };
     begun.require_unchanged(&key, seen).put_json(&key, &order).publish(&client.queue::<Event>(EVENTS), event)
 }
 

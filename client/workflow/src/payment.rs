@@ -31,7 +31,8 @@ pub async fn pay(client: &Client, number: u64, card: &str) -> Result<(), Failure
 /// # Errors
 /// If there is no such order, or nobody to ask.
 pub async fn remind(job: Job<u64>) -> Result<Handled, Failure> {
-    let (client, number) = (job.client(), job.value);
+    let client = job.client();
+    let number = job.value;
     let (seen, order) = look(&client, number).await?;
     if order.status != Status::Unpaid {
         return Ok(().into());

@@ -57,7 +57,8 @@ pub async fn replay(
     let stat = client.queues().stat(EVENTS, subscription).await?;
     // Where to end: a consumer would wait for what comes next.
     let last = if stat.length + stat.unseen > 0 { stat.last_position } else { 0 };
-    let (mut position, mut events) = (0, Vec::new());
+    let mut position = 0;
+    let mut events = Vec::new();
     let mut consumer = client.queue::<Event>(EVENTS).consumer().subscription(subscription).attach().await?;
     while position < last {
         let Some(event) = consumer.next().await.transpose()? else { break };

@@ -16,7 +16,8 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 /// # Errors
 /// If there is nobody to ask.
 pub async fn reserve(job: Job<Order>) -> Result<Transaction, Failure> {
-    let (client, number) = (job.client(), job.position);
+    let client = job.client();
+    let number = job.position;
     let (seen, item) = stock(&client, &job.value.item).await?;
     let Some(left) = item.stock.checked_sub(1) else {
         let sold_out = Order { status: Status::SoldOut, ..job.value.clone() };
@@ -33,7 +34,8 @@ pub async fn reserve(job: Job<Order>) -> Result<Transaction, Failure> {
 /// # Errors
 /// If there is no such order, or nobody to ask.
 pub async fn charge(job: Job<u64>) -> Result<Transaction, Failure> {
-    let (client, number) = (job.client(), job.value);
+    let client = job.client();
+    let number = job.value;
     let (seen, order) = look(&client, number).await?;
     let to = |status, begun| step(begun, &client, (number, Some(&seen)), Order { status, ..order.clone() });
     match order.card.as_deref() {
@@ -57,7 +59,8 @@ pub async fn charge(job: Job<u64>) -> Result<Transaction, Failure> {
 /// # Errors
 /// If the order has no address, if there is no such order, or nobody to ask.
 pub async fn ship(job: Job<u64>) -> Result<Transaction, Failure> {
-    let (client, number) = (job.client(), job.value);
+    let client = job.client();
+    let number = job.value;
     let (seen, order) = look(&client, number).await?;
     if order.address.is_empty() {
         return Err("there is no address".into());

@@ -117,7 +117,8 @@ impl Share {
     fn join(&self, bytes: usize) -> Place<'_> {
         let mut state = self.budget.0.lock();
         state.last_waiter += 1;
-        let (id, waker) = (state.last_waiter, Waker::noop().clone());
+        let id = state.last_waiter;
+        let waker = Waker::noop().clone();
         state.waiting.entry(Arc::clone(&self.owner)).or_default().push_back(Waiter { id, bytes, waker });
         Place(self, id)
     }
@@ -191,9 +192,11 @@ mod tests {
     #[tokio::test]
     async fn request_waiting_for_memory_blocks_only_later_requests_of_the_same_tenant() {
         let budget = Budget::new(100);
-        let (greedy, other) = (budget.share("greedy"), budget.share("other"));
+        let greedy = budget.share("greedy");
+        let other = budget.share("other");
         let _held = greedy.try_acquire(70);
-        let (mut large, mut small) = (Box::pin(greedy.acquire(20)), pin!(greedy.acquire(1)));
+        let mut large = Box::pin(greedy.acquire(20));
+        let mut small = pin!(greedy.acquire(1));
         assert!(poll!(&mut large).is_pending() && poll!(&mut small).is_pending());
         assert!(other.is_contended() && other.try_acquire(20).is_some());
         drop(large);

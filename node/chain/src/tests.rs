@@ -17,11 +17,14 @@ const PATIENCE: Duration = Duration::from_secs(30);
 async fn order(around_wakes: fn(&mut dyn FnMut())) -> Vec<&'static str> {
     let order = Arc::new(Mutex::new(Vec::new()));
     let waiter = |name| {
-        let (order, (wake, woken)) = (order.clone(), oneshot::channel::<()>());
+        let order = order.clone();
+        let (wake, woken) = oneshot::channel::<()>();
         (wake, woken.map(move |_| order.lock().push(name)))
     };
-    let ((first, ordinary), (second, chained)) = (waiter("ordinary"), waiter("chained"));
-    let (ordinary, chained) = (tokio::spawn(ordinary), spawn(chained));
+    let (first, ordinary) = waiter("ordinary");
+    let (second, chained) = waiter("chained");
+    let ordinary = tokio::spawn(ordinary);
+    let chained = spawn(chained);
     yield_now().await;
     let mut wakes = vec![first, second];
     spawn(async move { around_wakes(&mut || wakes.clear()) }).await.unwrap();
@@ -94,7 +97,8 @@ fn lent_thread_polls_a_woken_task_unless_it_is_busy_or_the_task_has_blocked() {
     for (is_idle, has_blocked, is_polled) in [(true, false, true), (false, false, false), (true, true, false)]
     {
         let runtime = Builder::new_current_thread().build().unwrap();
-        let ((wake, woken), (done, mut ended)) = (oneshot::channel::<()>(), oneshot::channel());
+        let (wake, woken) = oneshot::channel::<()>();
+        let (done, mut ended) = oneshot::channel();
         let entered = runtime.enter();
         let task = spawn(async move {
             drop(has_blocked.then(blocking));
@@ -111,7 +115,8 @@ fn lent_thread_polls_a_woken_task_unless_it_is_busy_or_the_task_has_blocked() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn task_woken_during_its_poll_on_another_thread_is_polled_again() {
-    let ((tell, mut told), (resume, resumed)) = (mpsc::channel(1), sync_channel(1));
+    let (tell, mut told) = mpsc::channel(1);
+    let (resume, resumed) = sync_channel(1);
     let mut is_first = true;
     let task = spawn(poll_fn(move |cx| {
         if !std::mem::take(&mut is_first) {

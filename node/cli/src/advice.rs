@@ -24,7 +24,8 @@ pub(super) struct Typed<'a> {
 
 impl<'a> Typed<'a> {
     pub(super) fn new(matches: &'a ArgMatches) -> Self {
-        let (mut subcommand, mut given) = (Vec::new(), matches);
+        let mut subcommand = Vec::new();
+        let mut given = matches;
         while let Some((word, below)) = given.subcommand() {
             subcommand.push(word);
             given = below;

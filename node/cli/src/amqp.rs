@@ -125,8 +125,8 @@ async fn import(args: Import) -> Result<(), Failure> {
     })?;
     let imported = definitions.import(&args.options.connect().await?, args.dry_run).await;
     imported.map_err(failed)?.iter().chain(&definitions.warnings()).for_each(|warning| warn(warning));
-    let ([exchanges, queues, bindings], done) =
-        (definitions.counts(), if args.dry_run { "checked" } else { "imported" });
+    let [exchanges, queues, bindings] = definitions.counts();
+    let done = if args.dry_run { "checked" } else { "imported" };
     match args.options.output {
         Format::Json => print_json(
             &json!({ "exchanges": exchanges, "queues": queues, "bindings": bindings, "policies": definitions.policy_count() }),

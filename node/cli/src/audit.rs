@@ -42,7 +42,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let mut shards: BTreeSet<u32> = cluster.status().await?.iter().map(|replica| replica.shard).collect();
     shards.insert(0);
     let read = async |id: u32| (id, cluster.shard(id).audit(since, args.by.as_deref()).await);
-    let (mut acts, mut missing) = (Vec::new(), Vec::new());
+    let mut acts = Vec::new();
+    let mut missing = Vec::new();
     for (id, found) in join_all(shards.iter().copied().map(read)).await {
         match found {
             Ok(found) => acts.extend(found.into_iter().map(|act| (id, act))),

@@ -113,7 +113,8 @@ fn list(all: &Contexts, format: Format) -> Result<(), Failure> {
     for (name, context) in &all.context {
         let is_used = all.current.as_ref() == Some(name);
         if format == Format::Json {
-            let (endpoint, token_file) = (&context.endpoint, &context.token_file);
+            let endpoint = &context.endpoint;
+            let token_file = &context.token_file;
             let object =
                 json!({ "name": name, "used": is_used, "endpoint": endpoint, "token_file": token_file });
             print_json(&object)?;

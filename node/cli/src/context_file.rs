@@ -60,7 +60,8 @@ impl Contexts {
         let dir = directory()
             .ok_or_else(|| Failure::usage("HOME is not set", "set the HOME environment variable"))?;
         let text = toml::to_string(self).map_err(|e| Failure::new(e.to_string(), ""))?;
-        let (new, path) = (dir.join("contexts.toml.new"), dir.join("contexts.toml"));
+        let new = dir.join("contexts.toml.new");
+        let path = dir.join("contexts.toml");
         let written = fs::create_dir_all(&dir).and_then(|()| {
             let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new);
             file?.write_all(text.as_bytes())?;

@@ -82,7 +82,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         copying = copying.rate(rate);
     }
     let excerpt = Arc::new(args.excerpt);
-    let (takes, ends, mut is_noted) = (Arc::clone(&excerpt), Arc::clone(&excerpt), false);
+    let takes = Arc::clone(&excerpt);
+    let ends = Arc::clone(&excerpt);
+    let mut is_noted = false;
     copying = copying.filter(move |stored| {
         let meta = &stored.meta;
         if (meta.delay.is_some() || meta.deliver_at.is_some() || meta.ttl.is_some()) && !is_noted {
@@ -106,7 +108,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let mut copied = copying.copied();
     if parts.iter().any(|part| part.number.is_some()) {
         // They are sums over the partitions, and so name no message.
-        (copied.position, copied.position_before) = (0, 0);
+        copied.position = 0;
+        copied.position_before = 0;
     }
     match ended {
         Err(failure) if copied == Copied::default() => return Err(failure),

@@ -11,7 +11,8 @@ pub(super) const SETTINGS: &str = "settings";
 
 /// Adds to a refusal how the settings that are there differ from those that were asked for.
 pub(super) fn told(mut failure: Failure, asked: Value, there: Value) -> Failure {
-    let (asked, there) = (flat(asked), flat(there));
+    let asked = flat(asked);
+    let there = flat(there);
     let names: BTreeSet<&String> = asked.keys().chain(there.keys()).collect();
     let names: Vec<&str> =
         names.into_iter().filter(|name| asked.get(*name) != there.get(*name)).map(String::as_str).collect();

@@ -123,8 +123,9 @@ impl Bind {
             text.split_once('=')
                 .map_or_else(|| (text.clone(), None), |(name, value)| (name.into(), Some(value.into())))
         };
-        (binding.to_exchange, binding.match_any, binding.headers) =
-            (self.to_exchange, self.any, self.header.iter().map(rule).collect());
+        binding.to_exchange = self.to_exchange;
+        binding.match_any = self.any;
+        binding.headers = self.header.iter().map(rule).collect();
         binding
     }
 }
@@ -189,7 +190,8 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
 async fn create(
     Create { kind, alternate, named: Named { exchange: name, options } }: Create,
 ) -> Result<(), Failure> {
-    let (topology, mut exchange) = (options.connect().await?.topology(), Exchange::new(&name, kind));
+    let topology = options.connect().await?.topology();
+    let mut exchange = Exchange::new(&name, kind);
     exchange.alternate.clone_from(&alternate);
     topology.declare_exchange(exchange).await?;
     warn_if_missing(&topology, alternate.as_deref()).await;

@@ -125,7 +125,8 @@ fn text(obstacle: &Obstacle, part: &Part, Watched { queue, sub, .. }: &Watched) 
             format!("consumers died while holding message {position}, so it waits for an idle consumer")
         }
         Obstacle::Retrying { position, key, until_ms, behind } => {
-            let (key, until) = (of(key), rfc3339(*until_ms));
+            let key = of(key);
+            let until = rfc3339(*until_ms);
             format!("message {position}{key} will be retried at {until}; waiting behind it: {behind}")
         }
         Obstacle::Blocked { position, key, behind } => format!(
@@ -138,7 +139,9 @@ fn text(obstacle: &Obstacle, part: &Part, Watched { queue, sub, .. }: &Watched) 
             format!("{key} is parked; blocked messages: {messages}; `quorate parked redrive {queue}{of_sub}`")
         }
         Obstacle::Held { position, key, consumer, until_ms, behind } => {
-            let (key, until, consumer) = (of(key), rfc3339(*until_ms), who(consumer));
+            let key = of(key);
+            let until = rfc3339(*until_ms);
+            let consumer = who(consumer);
             format!("{consumer} holds message {position}{key} until {until}; waiting behind it: {behind}")
         }
         Obstacle::Failed { messages } => {
@@ -233,7 +236,8 @@ fn kind_and_count(obstacle: &Obstacle) -> (&'static str, u64) {
 
 /// Its kind, and what there is of position, key, consumer, times and count.
 fn to_json(obstacle: &Obstacle) -> Value {
-    let (mut object, (kind, count)) = (Map::new(), kind_and_count(obstacle));
+    let mut object = Map::new();
+    let (kind, count) = kind_and_count(obstacle);
     let mut put = |name: &str, value: Value| object.insert(name.into(), value);
     put("kind", kind.into());
     if count > 0 {

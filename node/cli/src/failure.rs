@@ -35,7 +35,8 @@ pub struct Failure {
 impl Failure {
     /// Refused or failed.
     pub fn new(what: impl Into<String>, action: impl Into<String>) -> Self {
-        let (what, action) = (what.into(), action.into());
+        let what = what.into();
+        let action = action.into();
         let details = Details::default();
         Self {
             what,

@@ -63,7 +63,8 @@ pub(super) fn command() -> Command {
 /// The verbs in their groups, each with what it is for, and the heading of the options.
 fn verbs(command: &Command) -> StyledStr {
     use std::fmt::Write as _;
-    let (header, literal) = (STYLES.get_header(), STYLES.get_literal());
+    let header = STYLES.get_header();
+    let literal = STYLES.get_literal();
     let mut text = StyledStr::new();
     for (group, names) in GROUPS {
         // Without the server some verbs are not there.
@@ -90,7 +91,8 @@ fn verbs(command: &Command) -> StyledStr {
 
 /// Gives the heading of the examples the look of the others, everywhere.
 fn laid_out(command: Command) -> Command {
-    let (header, text) = (STYLES.get_header(), command.get_after_help().map(ToString::to_string));
+    let header = STYLES.get_header();
+    let text = command.get_after_help().map(ToString::to_string);
     let command = match text.as_deref().and_then(|text| text.strip_prefix(EXAMPLES)) {
         Some(examples) => command.after_help(format!("{header}Examples:{header:#}\n{examples}")),
         None => command,

@@ -243,7 +243,8 @@ async fn get(args: Get) -> Result<(), Failure> {
 }
 
 async fn list(part: &Part, prefix: &str, out: &mut Table, frame: &mut Frame) -> Result<(), Failure> {
-    let (kv, mut after) = (part.client.kv(), String::new());
+    let kv = part.client.kv();
+    let mut after = String::new();
     loop {
         let (entries, more) = kv.list(prefix, &after).await.map_err(|why| part.failed(why))?;
         for entry in &entries {

@@ -177,7 +177,8 @@ impl Which {
     }
 
     fn selector(&self) -> Result<Selector, Failure> {
-        let (mut selector, mut filter) = (Selector::default(), Filter::default());
+        let mut selector = Selector::default();
+        let mut filter = Filter::default();
         let mut seen = Vec::new();
         for condition in &self.conditions {
             let (field, is_single) = match condition.clone() {
@@ -194,7 +195,8 @@ impl Which {
                     ("header", false)
                 }
                 Condition::Positions(from, to) => {
-                    (selector.from_position, selector.to_position) = (from, to);
+                    selector.from_position = from;
+                    selector.to_position = to;
                     ("position", true)
                 }
             };
@@ -215,7 +217,8 @@ impl Which {
 pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
         Cmd::List(args) => {
-            let (selector, client) = (args.which.selector()?, args.watch.connect(&args.options).await?);
+            let selector = args.which.selector()?;
+            let client = args.watch.connect(&args.options).await?;
             let look = async |frame: &mut Frame| {
                 let parts = args.which.parts(args.part, &client, &args.queue).await?;
                 peek::parked(&parts, &args.queue, &args.sub, &selector, args.count, frame).await
@@ -229,7 +232,8 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
 }
 
 async fn move_them(args: Move) -> Result<(), Failure> {
-    let (selector, client) = (args.which.selector()?, args.options.connect().await?);
+    let selector = args.which.selector()?;
+    let client = args.options.connect().await?;
     let one = match args.which.conditions[..] {
         [Condition::Positions(from, to)] if from == to => Some(from),
         _ => None,
@@ -296,7 +300,9 @@ async fn unpark(args: Unpark, redrive: bool) -> Result<(), Failure> {
         true => client.subscriptions(&args.queue).redrive(&args.sub, &selector, rate).await,
         false => client.subscriptions(&args.queue).discard(&args.sub, &selector, rate).await,
     };
-    let (mut messages, mut jobs, mut failed) = (0, Vec::new(), None);
+    let mut messages = 0;
+    let mut jobs = Vec::new();
+    let mut failed = None;
     for (part, answer) in parts.iter().zip(ask_each(&parts, ask).await) {
         match answer {
             Ok(answer) => {

@@ -121,7 +121,8 @@ async fn each_parked(
 ) -> Result<bool, Failure> {
     let mut found = 0;
     for part in parts {
-        let (queues, mut next) = (part.client.queues(), Some(0));
+        let queues = part.client.queues();
+        let mut next = Some(0);
         while let Some(from) = next {
             let page = queues.parked(queue, sub, which, from).await.map_err(|why| part.failed(why))?;
             for peeked in &page.messages {

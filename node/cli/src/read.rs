@@ -149,7 +149,9 @@ async fn read(args: &Args, part: &Part, start: Start, left: &mut u64) -> Result<
 }
 
 pub(super) fn note(partition: Option<u32>, missing: &Range<u64>) {
-    let (first, last, place) = (missing.start, missing.end - 1, suffix(partition));
+    let first = missing.start;
+    let last = missing.end - 1;
+    let place = suffix(partition);
     match last - first {
         0 => eprintln!("note: position {first}{place} is no longer stored"),
         _ => eprintln!("note: positions {first} to {last}{place} are no longer stored"),

@@ -134,7 +134,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         bad_acks: 0,
     };
     // The consumer carries on without a partition that is down, which would look like an empty one.
-    let (client, partitions, mut missing) = (run.client.clone(), run.consumer.partitions(), Vec::new());
+    let client = run.client.clone();
+    let partitions = run.consumer.partitions();
+    let mut missing = Vec::new();
     let monitor = async {
         if partitions == 0 {
             std::future::pending::<()>().await;
@@ -174,7 +176,8 @@ impl Run<'_> {
         let mut out = Vec::new();
         while self.args.count.is_none_or(|count| self.received < count) {
             let wait = if self.args.follow { Duration::MAX } else { self.args.wait };
-            let (lease, held) = (self.consumer.lease(), [&self.held[..]]);
+            let lease = self.consumer.lease();
+            let held = [&self.held[..]];
             let first = tokio::select! {
                 biased;
                 () = stop.asked() => return Ok(End::Done),
@@ -240,7 +243,8 @@ impl Run<'_> {
         }
         for delivery in portion.drain(..) {
             if let Some(answer) = &self.args.reply {
-                let (position, token) = (delivery.position, delivery.token);
+                let position = delivery.position;
+                let token = delivery.token;
                 let answered = self.client.transaction().reply(&delivery, answer).commit().await;
                 if let Err(error) = answered {
                     self.complain(&[FailedSettle { position, token, error }]);

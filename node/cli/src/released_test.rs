@@ -39,7 +39,8 @@ fn of_argument(arg: &Arg) -> Vec<String> {
 
 #[test]
 fn subcommands_and_options_of_earlier_releases_still_exist() {
-    let (mut command, mut lines) = (crate::Cli::command().disable_help_subcommand(true), Vec::new());
+    let mut command = crate::Cli::command().disable_help_subcommand(true);
+    let mut lines = Vec::new();
     command.build();
     walk("", &command, &mut lines);
     check::assert_kept("cli", lines);

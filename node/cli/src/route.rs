@@ -49,8 +49,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         message = message.header(name, value);
     }
     message.meta.delay = args.delay;
-    let (client, key, id) =
-        (args.options.connect().await?, message.meta.key.clone(), message.meta.id.clone());
+    let client = args.options.connect().await?;
+    let key = message.meta.key.clone();
+    let id = message.meta.id.clone();
     let committed = client.transaction().route_raw(message).commit().await?;
     for Placed { queue, receipts } in &committed.published {
         // The message is stored, so a failed lookup must not fail the command.

@@ -89,7 +89,8 @@ pub(super) fn run(subcommand: &Cmd) -> Result<(), Failure> {
 
 fn init(args: &InitArgs) -> Result<(), Failure> {
     make_authority(&args.dir, &args.cluster, args.days)?;
-    let (dir, cluster) = (args.dir.display(), &args.cluster);
+    let dir = args.dir.display();
+    let cluster = &args.cluster;
     print_line(&format!(
         "created the CA {dir}/ca.crt for the cluster {cluster}; do not copy {dir}/ca.key to the nodes"
     ))
@@ -100,7 +101,8 @@ fn issue(args: &IssueArgs) -> Result<(), Failure> {
     let name = std::slice::from_ref(&args.name);
     let named = if args.node.is_empty() { name } else { &args.node };
     let cluster = sign(&args.dir, (&args.name, named), hosts, args.days)?;
-    let (dir, name) = (args.dir.display(), &args.name);
+    let dir = args.dir.display();
+    let name = &args.name;
     let whose = match (args.client, named.len()) {
         (true, _) => "for a client of",
         (false, 1) => "for a node of",
@@ -183,7 +185,9 @@ fn last(params: &mut CertificateParams, days: u32) -> Result<(), Failure> {
     let date = |time| {
         let text = humantime::format_rfc3339_seconds(time).to_string();
         let mut parts = text.split(['-', 'T']).map(|part| part.parse::<i32>().ok());
-        let (year, month, day) = (parts.next()??, parts.next()??, parts.next()??);
+        let year = parts.next()??;
+        let month = parts.next()??;
+        let day = parts.next()??;
         Some(rcgen::date_time_ymd(year, u8::try_from(month).ok()?, u8::try_from(day).ok()?))
     };
     let wrong = || Failure::new("the system clock's date is not valid for a certificate", "set the clock");

@@ -58,7 +58,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let mut out = table(&["AT", "EVENT", "SUBSCRIPTION", "ATTEMPT", "TOKEN", "NAME", "USER", "REASON"]);
     let or_none = |number: u64| if number == 0 { String::new() } else { number.to_string() };
     for one in events {
-        let (attempt, token) = (or_none(one.attempt.into()), or_none(one.token));
+        let attempt = or_none(one.attempt.into());
+        let token = or_none(one.token);
         let at = rfc3339(one.time_ms);
         let reason = if one.event.contains("forward") { plain_forward(&one.reason) } else { one.reason };
         out.add_row([at, one.event, one.subscription, attempt, token, one.name, one.user, reason]);

@@ -86,7 +86,8 @@ impl FromStr for Lease {
         let wrong = || "expected QUEUE[/SUBSCRIPTION]:POSITION:TOKEN, such as orders:7:12".to_owned();
         let mut parts = text.rsplitn(3, ':');
         let mut number = || parts.next().and_then(|part| part.parse().ok()).ok_or_else(wrong);
-        let (token, position) = (number()?, number()?);
+        let token = number()?;
+        let position = number()?;
         let (queue, subscription) = place(parts.next().ok_or_else(wrong)?);
         let (subscription, partition) = split(&subscription);
         Ok(Self { queue, subscription: subscription.to_owned(), partition, position, token })
@@ -177,7 +178,8 @@ async fn report(client: &Client, committed: &Committed, output: Format) -> Resul
             partition = Some(0);
         }
     }
-    let (positions, versions) = (committed.receipts().map(|receipt| receipt.position), &committed.versions);
+    let positions = committed.receipts().map(|receipt| receipt.position);
+    let versions = &committed.versions;
     let mut positions: Vec<u64> = positions.collect();
     if output == Format::Json {
         return print_json(&labelled(partition, json!({ "positions": positions, "versions": versions })));

@@ -31,7 +31,8 @@ pub(super) fn lifetime(text: &str) -> Result<Duration, String> {
 pub(super) fn duration_range(text: &str) -> Result<(Duration, Duration), String> {
     let (first, last) =
         text.split_once("..").ok_or_else(|| format!("{text:?} is not a duration range; write 1s..60s"))?;
-    let (first, last) = (duration(first)?, duration(last)?);
+    let first = duration(first)?;
+    let last = duration(last)?;
     if first > last {
         return Err(format!("the first duration of {text:?} must not be longer than the second"));
     }

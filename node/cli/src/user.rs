@@ -140,7 +140,8 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
 async fn create(args: Create) -> Result<(), Failure> {
     let password = args.new_password.as_deref().map(secret::read).transpose()?;
     let grants = if args.admin { vec![Grant::admin()] } else { Vec::new() };
-    let (users, format) = (args.options.connect_to(Needs::Shard(0)).await?.users(), args.options.output);
+    let users = args.options.connect_to(Needs::Shard(0)).await?.users();
+    let format = args.options.output;
     let Some(name) = args.token else {
         users.create(&args.name, NewUser { password, token: None, grants }).await?;
         return print_done(&args.name, "was created", format);

@@ -33,8 +33,10 @@ impl WaitNotice {
 impl Connector for WaitNotice {
     fn connect(&self, host: &str, port: u16) -> BoxFuture<'static, io::Result<BoxedIo>> {
         let connecting = TcpConnector.connect(host, port);
-        let (is_known, silent_until) = (Arc::clone(&self.is_known), self.since + SILENT);
-        let (to, timeout) = (format!("{host}:{port}"), humantime::format_duration(self.timeout));
+        let is_known = Arc::clone(&self.is_known);
+        let silent_until = self.since + SILENT;
+        let to = format!("{host}:{port}");
+        let timeout = humantime::format_duration(self.timeout);
         Box::pin(async move {
             let connected = connecting.await;
             let why = connected.as_ref().err().map(ToString::to_string);

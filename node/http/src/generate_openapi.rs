@@ -163,7 +163,8 @@ mod tests {
 
     #[test]
     fn http_routes_parameters_and_json_keys_of_earlier_releases_still_exist() {
-        let (document, mut found) = (completed(), Vec::new());
+        let document = completed();
+        let mut found = Vec::new();
         for (path, methods) in operations() {
             for (method, Accepts { query, headers, .. }) in methods {
                 found.push(format!("{method} {path}"));

@@ -30,7 +30,8 @@ use route::Api;
 
 /// All routes, for [`quorate_node::Components::http_api`].
 pub fn routes(port: Port) -> Router {
-    let (port, operations) = (Arc::new(port), Arc::new(openapi::operations()));
+    let port = Arc::new(port);
+    let operations = Arc::new(openapi::operations());
     let api = openapi::router(routes::ALL).merge(rabbitmq::routes()).merge(partitions::routes());
     // Two routers, because one that contained itself would never be dropped.
     let inner = Api::new(port.clone(), None);

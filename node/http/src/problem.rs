@@ -138,7 +138,8 @@ impl Problem {
             true => Self::new(Reason::Unknown, "").action("repeat the request, or send it with ?partition="),
             false => self.clone(),
         };
-        (problem.body.detail, problem.body.details) = (detail, self.body.details);
+        problem.body.detail = detail;
+        problem.body.details = self.body.details;
         problem
     }
 
@@ -158,7 +159,9 @@ impl Problem {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let (status, reason, retry) = (self.status, self.reason, self.body.retry);
+        let status = self.status;
+        let reason = self.reason;
+        let retry = self.body.retry;
         let mut response = (status, [(CONTENT_TYPE, MEDIA_TYPE)], Json(self.into_body())).into_response();
         if retry {
             response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));

@@ -56,7 +56,8 @@ async fn walk(
     vhost: Option<&str>,
     mut each: impl FnMut(&Context, &str, &Sub) + Send,
 ) -> Result<bool> {
-    let (mut names, mut more) = (Vec::from_iter(vhost.map(str::to_owned)), vhost.is_none());
+    let mut names = Vec::from_iter(vhost.map(str::to_owned));
+    let mut more = vhost.is_none();
     while more {
         let page;
         (page, more) =
@@ -108,9 +109,13 @@ fn queue(context: &Context, name: &str, stat: &Stats, unseen: u64) -> Value {
 }
 
 async fn overview(caller: Caller) -> Result<Response> {
-    let (mut queues, mut unseen, mut sum) = (0_u64, 0, Stats::default());
+    let mut queues = 0_u64;
+    let mut unseen = 0;
+    let mut sum = Stats::default();
     let add = |_: &Context, _: &str, sub: &Sub| {
-        (queues, unseen, sum) = (queues + 1, unseen + sub.unseen, sum.plus(sub.stats));
+        queues = queues + 1;
+        unseen = unseen + sub.unseen;
+        sum = sum.plus(sub.stats);
     };
     let has_totals = walk(&caller, None, add).await?;
     let mut shown = json!({
@@ -138,7 +143,9 @@ async fn list_queues(caller: Caller, path: RawPathParams, RawQuery(query): RawQu
     let (Some(before), 1..=QUEUES_MAX) = (query.page.unwrap_or(1).checked_sub(1), size) else {
         return Err(Problem::field("page", format!("must be at least 1, and page_size 1 to {QUEUES_MAX}")));
     };
-    let (mut items, mut total, mut matching) = (Vec::new(), 0, 0_usize);
+    let mut items = Vec::new();
+    let mut total = 0;
+    let mut matching = 0_usize;
     let add = |context: &Context, name: &str, sub: &Sub| {
         total += 1;
         if pattern.is_match(name) {
@@ -166,7 +173,8 @@ async fn list_queues(caller: Caller, path: RawPathParams, RawQuery(query): RawQu
 
 async fn show_queue(caller: Caller, path: RawPathParams) -> Result<Response> {
     let [vhost, name] = ["vhost", "name"].map(|key| parameter(&path, key).unwrap_or_default());
-    let (context, service) = (enter(&caller, vhost).await?, caller.service());
+    let context = enter(&caller, vhost).await?;
+    let service = caller.service();
     let declared = declared(&caller, &context, name).await?;
     let (stats, unseen) = match Outcome::of(service.stat(&context, name, String::new()).await)? {
         Outcome::Done((stat, _)) => {

@@ -102,7 +102,8 @@ fn within<S: Store>(
         undone.extend(tx.undone.drain(..).map(|step| (replies.len(), step)));
         replies.push(outcome);
     }
-    (tx.caller, tx.placing) = (0, Placing::default());
+    tx.caller = 0;
+    tx.placing = Placing::default();
     deferred::write(&mut tx)?;
     ops::forward(&mut tx)?;
     assign::assign_all(&mut tx)?;
@@ -116,7 +117,8 @@ fn within<S: Store>(
 /// The audit record of a command, still without time and outcome. An invalid command has none, since its
 /// names may be of any length.
 fn audit_record(by: Option<Actor>, op: &Op, version: u32) -> Option<Recorded> {
-    let (by, (act, namespace, subject)) = (by?, op.audit()?);
+    let by = by?;
+    let (act, namespace, subject) = op.audit()?;
     validate(op, version).ok()?;
     let done = !matches!(op, Op::RecordAudit(RecordAudit { done: false, .. }));
     Some(Recorded { time_ms: 0, by, act: act.into(), namespace: namespace.into(), subject, done })
@@ -136,7 +138,9 @@ fn is_permitted<S: Store>(tx: &mut Tx<'_, S>, caller: Option<Caller>) -> Result<
 /// What [`Bug::UnreadableSkipped`] makes of an entry.
 fn skipped(store: &impl Read) -> Result<Applied, StoreError> {
     let next_deadline_ms = time::next_deadline_ms(store)?;
-    let (replies, effects, steps) = (Vec::new(), Vec::new(), Vec::new());
+    let replies = Vec::new();
+    let effects = Vec::new();
+    let steps = Vec::new();
     Ok(Applied {
         replies,
         effects,

@@ -88,7 +88,9 @@ impl Catalogue {
             numbers_from: self.layout.numbers_from,
             ..SyncCatalogue::default()
         };
-        let (mut all, mut last, mut bytes) = (Vec::new(), step(steps), 0);
+        let mut all = Vec::new();
+        let mut last = step(steps);
+        let mut bytes = 0;
         for record in self.differences(copy) {
             if last.records() == SYNC_RECORDS_MAX || bytes > STEP_BYTES {
                 let next = step(last.step + 1);

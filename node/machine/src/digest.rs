@@ -258,7 +258,9 @@ impl<S: Store> Read for Digested<'_, S> {
     }
 
     fn remember(&self, key: &Bytes, value: &Bytes, until: &[u8]) {
-        let (key, value, until) = (key.clone(), value.clone(), until.to_vec());
+        let key = key.clone();
+        let value = value.clone();
+        let until = until.to_vec();
         let mut memos = self.memos.borrow_mut();
         if memos.len() == MEMOS_MAX {
             memos.remove(0);
@@ -342,7 +344,8 @@ mod tests {
         let mut rows = Digested::open(&mut memory).expect("a digest");
         for first in [10, 20, 30, 40] {
             rows.put(&at(first), Bytes::from_static(b"old")).expect("a row");
-            let (key, row) = (Bytes::copy_from_slice(&at(first)), Bytes::from_static(b"old"));
+            let key = Bytes::copy_from_slice(&at(first));
+            let row = Bytes::from_static(b"old");
             rows.remember(&key, &row, &at(first + 10));
         }
         let recalled =

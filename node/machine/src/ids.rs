@@ -26,9 +26,11 @@ pub(crate) fn resolve<S: Store>(
     queue: QueueId,
     ids: &[u128],
 ) -> Result<Vec<Option<u64>>, Stop> {
-    let (begun, mut gone) = (tx.rows.touched(), 0..0);
+    let begun = tx.rows.touched();
+    let mut gone = 0..0;
     let mut next = tx.next_position(queue)?;
-    let (mut known, mut new) = (Vec::with_capacity(ids.len()), BTreeMap::new());
+    let mut known = Vec::with_capacity(ids.len());
+    let mut new = BTreeMap::new();
     for id in ids {
         let at = match (*id, new.get(id)) {
             (0, _) => None,
@@ -89,7 +91,8 @@ fn is_in_queue<S: Store>(
     for at in 0..tx.queue(queue)?.subs.len() {
         let sub = SubId { queue, sub: tx.queue(queue)?.subs[at] };
         let row = tx.sub(sub)?;
-        let (cursor, in_runs) = (row.cursor, row.in_runs());
+        let cursor = row.cursor;
+        let in_runs = row.in_runs();
         if position >= cursor {
             return Ok(true);
         }
@@ -137,7 +140,8 @@ pub(crate) fn forget_some<S: Store>(
     until: u64,
 ) -> Result<Bytes, StoreError> {
     while pairs.len() >= PAIR_BYTES && tx.rows.touched() < until {
-        let (position, id) = (pairs.get_u64(), pairs.get_u128());
+        let position = pairs.get_u64();
+        let id = pairs.get_u128();
         let key = key::message_id(queue, id);
         // It may have been given to a later message.
         if row::get_u64(&tx.rows, &key)? == Some(position) {

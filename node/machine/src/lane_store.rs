@@ -128,18 +128,21 @@ fn page_from(store: &impl Read, id: LaneId) -> Result<Option<(u64, Bytes)>, Stor
 
 /// The first encoded lanes of a subscription, in ascending order of their hashes.
 pub(crate) fn list(store: &impl Read, sub: SubId, most: usize) -> Result<Vec<(u64, Bytes)>, StoreError> {
-    let (mut singles, mut from) = (Vec::new(), key::of_sub(Table::Lane, sub));
+    let mut singles = Vec::new();
+    let mut from = key::of_sub(Table::Lane, sub);
     while singles.len() < most
         && let Some((row, lane)) = store.first(&from, &key::lane_page(sub, 0))?
     {
         singles.push((key::last_u64(&row)?, lane));
         from = Key::read(&row)?.next();
     }
-    let (mut lanes, mut next) = (Vec::new(), Some(0));
+    let mut lanes = Vec::new();
+    let mut next = Some(0);
     while let Some(lane) = next.filter(|_| lanes.len() < most)
         && let Some((bound, page)) = page_from(store, LaneId { sub, lane })?
     {
-        let (mut rest, mut lowest) = (&page[..], lane);
+        let mut rest = &page[..];
+        let mut lowest = lane;
         while let Some((hash, lane)) = lane_page::take(&mut rest)? {
             if !(lowest..=bound).contains(&hash) {
                 return Err(StoreError(format!("{sub:?}: ordering group {hash:x} is out of order")));
@@ -167,7 +170,8 @@ mod tests {
     const SUB: SubId = SubId { queue: QueueId { namespace: 1, queue: 1 }, sub: 1 };
 
     fn apply(store: &mut MemoryStore, version: u32, changes: &BTreeMap<u64, Option<Vec<u8>>>) {
-        let (mut lanes, id) = (LaneStore::default(), |lane: &u64| LaneId { sub: SUB, lane: *lane });
+        let mut lanes = LaneStore::default();
+        let id = |lane: &u64| LaneId { sub: SUB, lane: *lane };
         let old: Vec<_> = changes.keys().map(|lane| lanes.get(store, id(lane)).unwrap()).collect();
         let changes =
             changes.iter().zip(&old).map(|((lane, new), old)| (id(lane), old.as_deref(), new.clone()));
@@ -186,7 +190,8 @@ mod tests {
     proptest! {
         #[test]
         fn per_key_state_reads_back_correctly_when_written_in_mixed_storage_formats(entries in vec((3..=5_u32, changes()), 1..12)) {
-            let (mut store, mut model) = (MemoryStore::default(), BTreeMap::new());
+            let mut store = MemoryStore::default();
+            let mut model = BTreeMap::new();
             for (version, changes) in entries {
                 apply(&mut store, version, &changes);
                 model.extend(changes.into_iter().map(|(hash, lane)| (hash, lane.map(Bytes::from))));

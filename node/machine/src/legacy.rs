@@ -33,7 +33,8 @@ pub fn upgrade<S: Store>(store: &mut S) -> Done {
     let mut rows = Digested::open(store)?;
     each(&mut rows, &key::all(Table::Held), |rows, key, value| rows.remove(key, &value))?;
     each(&mut rows, &key::all(Table::Queue), |rows, key, value| {
-        let (id, old) = (Fields::of(key).queue()?, row::decode::<Queue>(key, value)?);
+        let id = Fields::of(key).queue()?;
+        let old = row::decode::<Queue>(key, value)?;
         let subscriptions = old.subs.len() as u64;
         rows.put(key, Queue { first_token: 1, seats: old.subs.clone(), ..old }.encode_to_vec().into())?;
         change(rows, &key::namespace(id.namespace), |row: &mut Namespace| row.subscriptions += subscriptions)
@@ -48,7 +49,8 @@ pub fn upgrade<S: Store>(store: &mut S) -> Done {
     })?;
     each(&mut rows, &key::all(Table::Sub), subscription)?;
     each(&mut rows, &key::all(Table::Chunk), |rows, key, value| {
-        let (chunk, mut fields) = (Chunk::decode(key, value)?, Fields::of(key));
+        let chunk = Chunk::decode(key, value)?;
+        let mut fields = Fields::of(key);
         fields.u64()?;
         let bytes = chunk.bytes(chunk.first, chunk.end());
         change(rows, &key::namespace(fields.queue()?.namespace), |row: &mut Namespace| row.bytes += bytes)
@@ -57,7 +59,8 @@ pub fn upgrade<S: Store>(store: &mut S) -> Done {
 }
 
 fn subscription<S: Store>(rows: &mut Digested<'_, S>, key: &Key, value: Bytes) -> Done {
-    let (id, now_ms) = (Fields::of(key).sub()?, time::now_ms(rows)?);
+    let id = Fields::of(key).sub()?;
+    let now_ms = time::now_ms(rows)?;
     let old: OldCounts = row::decode(key, value.clone())?;
     // Fields are stored in the order of their tags.
     let mut sub: Sub = row::decode(key, value.slice(..value.len().saturating_sub(old.encoded_len())))?;

@@ -46,7 +46,8 @@ pub(crate) fn whole_queue(
     namespace_name: &str,
     name: &str,
 ) -> Result<(QueueId, u32), Stop> {
-    let (namespace, name) = (namespace(rows, namespace_name)?, Name::queue("queue", name)?);
+    let namespace = namespace(rows, namespace_name)?;
+    let name = Name::queue("queue", name)?;
     find_partitioned(rows, namespace, name)?.ok_or_else(|| Refusal::UnknownQueue(name.as_str().into()).into())
 }
 
@@ -80,7 +81,8 @@ pub(crate) fn sub(rows: &impl Read, queue: QueueId, name: &str) -> Result<SubId,
 pub(crate) fn subs(rows: &impl Read, queue: QueueId) -> Result<Vec<(String, SubId)>, StoreError> {
     let unreadable = || StoreError("cannot decode a subscription name".into());
     let names = key::of_queue(Table::SubName, queue);
-    let (mut found, mut from) = (Vec::new(), names.clone());
+    let mut found = Vec::new();
+    let mut from = names.clone();
     while let Some((row, value)) = rows.first(&from, &names.end())? {
         let name = row.get(names.len()..).ok_or_else(unreadable)?.to_vec();
         let name = String::from_utf8(name).map_err(|_| unreadable())?;

@@ -29,7 +29,8 @@ pub(crate) fn has_outbound<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<
 
 /// Appends copies to their outbox. `blocked` matters only for a new outbox.
 pub(crate) fn push<S: Store>(tx: &mut Tx<'_, S>, mut of: Unsent, blocked: Blocked) -> Result<(), StoreError> {
-    let (place, count) = (key::outbox(&of), of.count() as u64);
+    let place = key::outbox(&of);
+    let count = of.count() as u64;
     let mut outbox = match row::get(&tx.rows, &place)? {
         Some(outbox) => outbox,
         None => create(tx, &place, &of, blocked)?,
@@ -91,7 +92,8 @@ pub(crate) fn schedule<S: Store>(
     };
     let outboxes = tx.find_queue(key::source_of_outbox(place)?)?.as_ref().map_or(1, |queue| queue.outboxes);
     let wait_ms = wait_ms * outboxes.div_ceil(OUTBOXES_AT_FULL_RATE);
-    (outbox.blocked, outbox.due_ms) = (blocked.into(), tx.now_ms.saturating_add(wait_ms));
+    outbox.blocked = blocked.into();
+    outbox.due_ms = tx.now_ms.saturating_add(wait_ms);
     tx.rows.insert(&key::deadline_outbox(outbox.due_ms, outbox.id, place), Bytes::new())
 }
 
@@ -105,7 +107,8 @@ pub(crate) fn remove<S: Store>(
     if count == 0 {
         return Ok(());
     }
-    (outbox.messages, outbox.since_ms) = (outbox.messages.saturating_sub(count as u64), tx.now_ms);
+    outbox.messages = outbox.messages.saturating_sub(count as u64);
+    outbox.since_ms = tx.now_ms;
     let inbound = if of.is_inbound() { count as u64 } else { 0 };
     let counts = tx.namespace(of.namespace)?;
     counts.inbound = counts.inbound.saturating_sub(inbound);

@@ -75,7 +75,8 @@ impl Owners {
 
     /// Whether one of a binding's owners may read its source, and write to its target.
     pub(crate) fn may_bind(&mut self, rows: &impl Read, row: &OwnedBinding) -> Result<bool, StoreError> {
-        let (from, to) = (Subject::Queue(&row.binding.source), Subject::Queue(&row.binding.target));
+        let from = Subject::Queue(&row.binding.source);
+        let to = Subject::Queue(&row.binding.target);
         let checks_target = self.is_current_topology;
         self.any(rows, row.owner.as_ref(), |may| {
             may(Permission::Consume, from)
@@ -100,7 +101,8 @@ impl Owners {
         owner: Option<&Owner>,
         (from, to): (&str, &str),
     ) -> Result<bool, StoreError> {
-        let (from, to) = (Subject::Queue(from), Subject::Queue(to));
+        let from = Subject::Queue(from);
+        let to = Subject::Queue(to);
         self.any(rows, owner, |may| {
             may(Permission::Publish, to) && (may(Permission::Consume, from) || may(Permission::Peek, from))
         })

@@ -48,7 +48,8 @@ pub(crate) fn draining_allowance<S: Store>(
     command: &Transact,
 ) -> Result<u64, StoreError> {
     let counts = tx.namespace(namespace)?;
-    let (quota, stored) = (counts.quotas().bytes, counts.stored_bytes());
+    let quota = counts.quotas().bytes;
+    let stored = counts.stored_bytes();
     let is_routed = || command.publish.iter().any(|one| one.queue.is_empty() || one.queue == EXCHANGES);
     if tx.version < JOINS || quota == 0 || stored <= quota || is_routed() {
         return Ok(0);

@@ -81,9 +81,11 @@ pub(crate) fn keep<S: Store>(
     done: &Transacted,
 ) -> Result<(), StoreError> {
     let done = Bytes::from(done.encode_to_vec());
-    let (now_ms, is_paged) = (tx.now_ms, tx.version >= BATCHED && done.len() <= PAGED_BYTES_MAX);
+    let now_ms = tx.now_ms;
+    let is_paged = tx.version >= BATCHED && done.len() <= PAGED_BYTES_MAX;
     if let Some(row) = tx.find_producer(producer)? {
-        (row.used_at_ms, row.transactions_acked) = (now_ms, acked);
+        row.used_at_ms = now_ms;
+        row.transactions_acked = acked;
         row.paged |= is_paged;
     }
     if is_paged {

@@ -53,7 +53,8 @@ impl Refusal {
         unit: &'static str,
     ) -> Result<(), Self> {
         let count = |n: T| n.try_into().unwrap_or(u64::MAX);
-        let (found, limit) = (count(found), count(limit));
+        let found = count(found);
+        let limit = count(limit);
         if found <= limit {
             return Ok(());
         }

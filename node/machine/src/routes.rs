@@ -61,7 +61,8 @@ pub(crate) fn set<S: Store>(
     if old == routes {
         return Ok(false);
     }
-    let (before, after) = (by_token(&old), by_token(routes));
+    let before = by_token(&old);
+    let after = by_token(routes);
     for token in after.keys().filter(|token| !before.contains_key(*token)) {
         check_bucket(tx, id.namespace, *token)?;
     }
@@ -131,7 +132,8 @@ pub(crate) fn find(
 /// Refuses another queue where looking for the queues of a subject would take too long.
 fn check_bucket<S: Store>(tx: &Tx<'_, S>, namespace: u32, token: u64) -> Result<(), Stop> {
     let all = key::routes_of_token(namespace, token);
-    let (mut from, mut queues) = (all.clone(), 0);
+    let mut from = all.clone();
+    let mut queues = 0;
     while let Some((key, _)) = tx.rows.first(&from, &all.end())? {
         queues += 1;
         if queues >= ROUTE_QUEUES_MAX {

@@ -36,7 +36,8 @@ pub(crate) fn resolve(given: &Settings) -> Result<Settings, Refusal> {
         Err(_) => return invalid("order", format!("unknown value {}", given.order)),
     };
     let lease_ms = in_range("lease_ms", given.lease_ms, LEASE_MS_DEFAULT, LEASE_MS_MIN, LEASE_MS_MAX)?;
-    let (first, last) = (given.backoff_first_ms, given.backoff_last_ms);
+    let first = given.backoff_first_ms;
+    let last = given.backoff_last_ms;
     let first_default = if last == 0 { BACKOFF_FIRST_MS_DEFAULT } else { BACKOFF_FIRST_MS_DEFAULT.min(last) };
     let backoff_first_ms = in_range("backoff_first_ms", first, first_default, 1, BACKOFF_MS_MAX)?;
     let last_default = BACKOFF_LAST_MS_DEFAULT.max(backoff_first_ms);
@@ -71,7 +72,9 @@ pub(crate) fn resolve(given: &Settings) -> Result<Settings, Refusal> {
 }
 
 fn deaths(given: u32) -> Result<u32, Refusal> {
-    let (default, min, max) = (DEATHS_DEFAULT.into(), DEATHS_MIN.into(), DEATHS_MAX.into());
+    let default = DEATHS_DEFAULT.into();
+    let min = DEATHS_MIN.into();
+    let max = DEATHS_MAX.into();
     // It is within the range of a u32.
     in_range("max_deaths", given.into(), default, min, max).map(|deaths| deaths as u32)
 }

@@ -26,7 +26,8 @@ pub(crate) fn create<S: Store>(
     let mut ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
     ids.last_shared += 1;
     tx.put_message(&key::ids(), &ids)?;
-    let (place, length) = (QueueId::shared(namespace), bytes.len() as u64);
+    let place = QueueId::shared(namespace);
+    let length = bytes.len() as u64;
     holds.iter().try_for_each(|held| pin(tx, (place, *held)))?;
     let row = Pin { rows: 1, orphan_bytes: Some(length), hash: XxHash3_64::oneshot(&bytes), holds };
     tx.rows.insert(&key::pin(place, ids.last_shared), row.encode_to_vec().into())?;

@@ -71,7 +71,8 @@ pub(crate) fn take<S: Store>(
 
 /// Where a name without a row begins.
 fn floor(counters: &Namespace) -> Tombstone {
-    let (next_position, next_token) = (counters.floor_position.max(1), counters.floor_token.max(1));
+    let next_position = counters.floor_position.max(1);
+    let next_token = counters.floor_token.max(1);
     Tombstone { next_position, next_token, number: 0 }
 }
 

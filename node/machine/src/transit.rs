@@ -62,7 +62,8 @@ pub(crate) struct Sent {
 
 impl Sent {
     pub(crate) fn begin_command(&mut self) {
-        (self.span, self.earlier) = (None, self.parcels);
+        self.span = None;
+        self.earlier = self.parcels;
     }
 }
 
@@ -111,7 +112,8 @@ pub(crate) fn push<S: Store>(
     let place = key::transit(namespace, &to);
     let new = Transit { progress_ms: progress_ms(tx), ..to };
     let mut outbox = row::get(&tx.rows, &place)?.unwrap_or(new);
-    let (count, messages) = (stored.parcel.lengths.len() as u64, std::mem::take(&mut stored.parcel.messages));
+    let count = stored.parcel.lengths.len() as u64;
+    let messages = std::mem::take(&mut stored.parcel.messages);
     outbox.messages += count;
     outbox.bytes += messages.len() as u64;
     tx.put_message(&place, &outbox)?;
@@ -120,7 +122,8 @@ pub(crate) fn push<S: Store>(
     let first = ids.last_relayed.max(ids.numbers_from) + 1;
     ids.last_relayed = first + count - 1;
     tx.put_message(&key::ids(), &ids)?;
-    (stored.parcel.number, stored.outbox) = (first, Bytes::copy_from_slice(&place));
+    stored.parcel.number = first;
+    stored.outbox = Bytes::copy_from_slice(&place);
     match stored.shared {
         0 => stored.shared = shared::create(tx, namespace, messages, Vec::new())?,
         known => shared::pin(tx, (QueueId::shared(namespace), known))?,
@@ -147,7 +150,8 @@ pub(crate) fn push<S: Store>(
 pub(crate) fn trim<S: Store>(tx: &mut Tx<'_, S>, command: &TrimRelayed) -> Done {
     for number in &command.numbers {
         let Some(stored) = row::get::<StoredParcel>(&tx.rows, &key::parcel(*number))? else { continue };
-        let (place, Parcel { lengths, .. }) = (Key::read(&stored.outbox)?, stored.parcel);
+        let place = Key::read(&stored.outbox)?;
+        let Parcel { lengths, .. } = stored.parcel;
         let mut outbox: Transit = row::get(&tx.rows, &place)?.unwrap_or_default();
         outbox.messages = outbox.messages.saturating_sub(lengths.len() as u64);
         outbox.bytes = outbox.bytes.saturating_sub(lengths.into_iter().map(u64::from).sum());

@@ -155,8 +155,11 @@ impl<'a, S: Store> Tx<'a, S> {
         self.consumers.begin();
         self.producers.begin();
         self.lanes.begin();
-        let (effects, steps, traced) = (self.effects.len(), self.steps.len(), self.traced.len());
-        let (unsent, span) = (self.unsent.len(), self.sent.span);
+        let effects = self.effects.len();
+        let steps = self.steps.len();
+        let traced = self.traced.len();
+        let unsent = self.unsent.len();
+        let span = self.sent.span;
         let done = work(self);
         if matches!(done, Err(Stop::Refused(_))) && !planted(Bug::TransactionHalf) {
             self.rows.take_back()?;
@@ -402,7 +405,8 @@ impl<'a, S: Store> Tx<'a, S> {
     /// subscription was deleted.
     pub(crate) fn sub_of(&mut self, consumer: u64) -> Result<Option<SubId>, StoreError> {
         let Some(row) = self.consumers.load(&self.rows, consumer)? else { return Ok(None) };
-        let (sub, seat) = (row.sub_id(), row.seat_id());
+        let sub = row.sub_id();
+        let seat = row.seat_id();
         match self.find_sub(sub)? {
             Some(_) => Ok(Some(sub)),
             None => self.seated(seat),

@@ -75,7 +75,8 @@ impl Addresses {
         let own = Some(&self.own.1).filter(|place| id == self.own.0 && place.is_known());
         let Some(place) = own.or(found) else { return false };
         let is_elsewhere = *place != Place::of(written);
-        (written.peer_addr, written.client_addr) = (place.peer_addr.clone(), place.client_addr.clone());
+        written.peer_addr = place.peer_addr.clone();
+        written.client_addr = place.client_addr.clone();
         is_elsewhere
     }
 }

@@ -28,7 +28,8 @@ const PAYLOAD_TAG: u32 = 3;
 
 /// The body's frames for requests of at most [`PEER_MESSAGE_BYTES_MAX`].
 pub(crate) fn encode(requests: impl Stream<Item = wire::AppendRequest> + Unpin) -> impl Stream<Item = Bytes> {
-    let (mut requests, mut out) = (requests.fuse(), Pieces::new());
+    let mut requests = requests.fuse();
+    let mut out = Pieces::new();
     futures::stream::poll_fn(move |cx| {
         while out.remaining() < SHARED_BYTES_MIN {
             match requests.poll_next_unpin(cx) {
@@ -64,7 +65,8 @@ fn put(mut request: wire::AppendRequest, out: &mut Pieces) {
 pub(crate) fn decode(
     mut frames: impl Stream<Item = Result<Bytes, Status>> + Unpin,
 ) -> impl Stream<Item = Result<wire::AppendRequest, Status>> + Unpin {
-    let (mut arrived, mut expected) = (Pieces::new(), None);
+    let mut arrived = Pieces::new();
+    let mut expected = None;
     futures::stream::poll_fn(move |cx| {
         loop {
             if expected.is_none() && arrived.remaining() >= PREFIX_BYTES {
@@ -129,7 +131,8 @@ impl Buf for Pieces {
         while let Some(first) = self.pieces.front_mut() {
             let step = count.min(first.len());
             first.advance(step);
-            (self.pieces_bytes, count) = (self.pieces_bytes - step, count - step);
+            self.pieces_bytes = self.pieces_bytes - step;
+            count = count - step;
             if !first.is_empty() {
                 return;
             }

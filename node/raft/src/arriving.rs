@@ -61,7 +61,8 @@ impl Arriving {
     /// Another snapshot begins.
     pub async fn begin(&self, installer: Installer) -> Ticket {
         let ticket = Ticket::default();
-        let (digest, stream) = (Digest::default(), Arc::downgrade(&ticket.0));
+        let digest = Digest::default();
+        let stream = Arc::downgrade(&ticket.0);
         *self.0.lock().await = Some(Part { installer, digest, stream, grown_at: Instant::now() });
         ticket
     }
@@ -76,7 +77,8 @@ impl Arriving {
 
     /// A stream goes on after the chunks with this digest.
     pub async fn resume(&self, after: &[u8]) -> Result<Ticket, NotTaken> {
-        let (mut part, ticket) = (self.0.lock().await, Ticket::default());
+        let mut part = self.0.lock().await;
+        let ticket = Ticket::default();
         let part = part.as_mut().filter(|part| part.digest.to_wire() == after).ok_or(NotTaken::Replaced)?;
         part.stream = Arc::downgrade(&ticket.0);
         Ok(ticket)
@@ -86,7 +88,8 @@ impl Arriving {
     pub async fn chunk(&self, ticket: &Ticket, chunk: Bytes) -> Result<(), NotTaken> {
         let mut slot = self.0.lock().await;
         let part = slot.as_mut().filter(|part| part.is_of(ticket)).ok_or(NotTaken::Replaced)?;
-        (part.digest, part.grown_at) = (part.digest.and(&chunk), Instant::now());
+        part.digest = part.digest.and(&chunk);
+        part.grown_at = Instant::now();
         part.installer.chunk(chunk).await.map_err(NotTaken::Store).inspect_err(|_| *slot = None)
     }
 

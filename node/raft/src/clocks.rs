@@ -42,7 +42,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn minority_of_fast_clocks_does_not_set_cluster_time() {
-        let (clocks, voters) = (Clocks::default(), [1, 2, 3].into());
+        let clocks = Clocks::default();
+        let voters = [1, 2, 3].into();
         let agreed = |own_ms| clocks.agreed((1, own_ms), &voters);
         clocks.note(9, 9000); // a learner
         assert_eq!(agreed(9000), AgreedTime { wall_ms: 0, unheard: 2 });

@@ -52,7 +52,8 @@ impl Links {
 
     /// The node's encoded catalogue.
     pub async fn fetch(&self, addr: &str, cluster_id: Bytes) -> Result<Bytes, String> {
-        let (mut all, mut revision) = (BytesMut::new(), None);
+        let mut all = BytesMut::new();
+        let mut revision = None;
         loop {
             let request = FetchRequest { cluster_id: cluster_id.clone(), offset: all.len() as u64 };
             let part = self.within(addr, SLOW_TIMEOUT, self.to(addr).fetch(request)).await?;

@@ -80,14 +80,16 @@ impl Health {
     /// How it is now.
     pub fn report(&self) -> Report {
         let index = |id: Option<quorate_storage::log::LogId>| id.map(|id| id.index);
-        let (durable, last) = (index(self.log.durable()), index(self.log.last()));
+        let durable = index(self.log.durable());
+        let last = index(self.log.last());
         let stalled = {
             let mut progress = self.progress.lock();
             progress.note_chores(self.log.chores());
             progress.look(durable, last, self.silent_after, Instant::now())
         };
         let FreeSpace { free_bytes, reserve_bytes, waiting, .. } = self.log.room().tighter(self.state.room());
-        let (drained, last_index) = (self.is_drained(), last.unwrap_or(0));
+        let drained = self.is_drained();
+        let last_index = last.unwrap_or(0);
         Report { free_bytes, reserve_bytes, waiting, stalled, drained, ahead_ms: 0, last_index }
     }
 
@@ -125,7 +127,8 @@ mod tests {
 
     #[test]
     fn log_is_stalled_when_pending_writes_make_no_progress() {
-        let (mut progress, mut now) = (Progress::default(), Instant::now());
+        let mut progress = Progress::default();
+        let mut now = Instant::now();
         let mut look = |durable: Option<u64>, last: Option<u64>| {
             now += SECOND;
             progress.look(durable, last, SECOND, now)
@@ -144,7 +147,8 @@ mod tests {
 
     #[test]
     fn creating_log_segments_counts_as_progress_for_stall_detection() {
-        let (mut progress, mut now) = (Progress::default(), Instant::now());
+        let mut progress = Progress::default();
+        let mut now = Instant::now();
         for (chores, waited) in [(0, 0), (0, 1), (1, 0), (2, 0), (2, 1), (2, 2)] {
             progress.note_chores(chores);
             assert_eq!(progress.look(Some(7), Some(8), SECOND, now), waited * SECOND);
@@ -154,7 +158,8 @@ mod tests {
 
     #[test]
     fn log_is_stalled_when_a_vote_is_not_persisted() {
-        let (mut progress, mut now) = (Progress::default(), Instant::now());
+        let mut progress = Progress::default();
+        let mut now = Instant::now();
         for waited in 0..4 {
             progress.unanswered = Some(now);
             assert_eq!(progress.look(Some(7), Some(7), 2 * SECOND, now), waited * SECOND);

@@ -221,7 +221,8 @@ mod tests {
 
     #[test]
     fn accepting_new_data_requires_free_disk_space_on_a_majority_of_voters() {
-        let (room, short) = (Some(with(500)), Some(with(99)));
+        let room = Some(with(500));
+        let short = Some(with(99));
         assert_eq!(judge(&[room, room, room], false), Ok(()));
         assert_eq!(judge(&[room, room, short], false), Ok(()), "a minority that is full stops nobody");
         assert_eq!(judge(&[room, short, short], false), Err(vec![2, 3]));
@@ -234,7 +235,8 @@ mod tests {
 
     #[test]
     fn voter_without_a_disk_report_counts_as_neither_full_nor_having_space() {
-        let (room, short) = (Some(with(500)), Some(with(99)));
+        let room = Some(with(500));
+        let short = Some(with(99));
         assert_eq!(judge(&[room, short, None], false), Err(vec![2]), "the full one is the other half");
         assert_eq!(judge(&[room, None, None], false), Ok(()), "a quorum is missing, not room");
         assert_eq!(judge(&[room, short, None], true), Ok(()), "a new leader gives them time to report");
@@ -243,7 +245,9 @@ mod tests {
 
     #[test]
     fn stalled_voter_counts_as_unavailable_but_is_not_reported_as_full() {
-        let (room, short, hung) = (Some(with(500)), Some(with(99)), Some(stalled(500)));
+        let room = Some(with(500));
+        let short = Some(with(99));
+        let hung = Some(stalled(500));
         assert_eq!(judge(&[room, hung, room], false), Ok(()));
         assert_eq!(judge(&[room, hung, short], false), Err(vec![3]));
         assert_eq!(judge(&[room, hung, hung], false), Ok(()));
@@ -290,7 +294,9 @@ mod tests {
 
     #[test]
     fn replication_pauses_for_a_nearly_full_follower_not_needed_for_quorum() {
-        let (room, more, less) = (Some(with(500)), Some(with(75)), Some(with(74)));
+        let room = Some(with(500));
+        let more = Some(with(75));
+        let less = Some(with(74));
         assert_eq!(spared(&[room, room, more], &[]), NOBODY);
         assert_eq!(spared(&[room, room, less], &[]), [3]);
         assert_eq!(spared(&[room, room, Some(with(99))], &[3]), [3], "not before it has clearly more");
@@ -301,7 +307,9 @@ mod tests {
 
     #[test]
     fn replication_continues_to_nearly_full_followers_needed_for_quorum() {
-        let (room, less, hung) = (Some(with(500)), Some(with(49)), Some(stalled(500)));
+        let room = Some(with(500));
+        let less = Some(with(49));
+        let hung = Some(stalled(500));
         assert_eq!(spared(&[room, Some(with(20)), Some(with(10))], &[]), [3], "the fullest");
         assert_eq!(spared(&[room, Some(with(20)), Some(with(10))], &[2]), [2], "who is spared already");
         assert_eq!(spared(&[room, Some(with(20)), Some(with(TOO_LITTLE))], &[2]), [3], "who cannot catch up");
@@ -371,7 +379,8 @@ mod tests {
         let successor = |blocked, others: [Report; 2]| {
             let reports = [(1, waits(soon)), (2, others[0]), (3, others[1])].into();
             let sets = [[1, 2, 3].into()];
-            let (leader, stall_after) = (1, STALL);
+            let leader = 1;
+            let stall_after = STALL;
             let voters =
                 Voters { sets: &sets, leader, reports: &reports, is_new: false, stall_after, blocked };
             voters.successor(|_| Some(1000), 1000)

@@ -120,7 +120,8 @@ impl Formation {
             if planted(Bug::AmnesiaAccepted) {
                 for (_, answer) in answers.iter().flatten() {
                     if let Some(member) = answer.members.iter().find(|m| m.name == self.name) {
-                        let (cluster_id, node_id) = (answer.cluster_id.clone(), member.id);
+                        let cluster_id = answer.cluster_id.clone();
+                        let node_id = member.id;
                         return adopted(&wire::AdoptRequest { cluster_id, node_id, ..Default::default() });
                     }
                 }
@@ -147,7 +148,8 @@ impl Formation {
                 let id = index as u64 + 1;
                 let (name, peer_addr) = self.bootstrap[index].clone();
                 if name == me.name {
-                    let (client_addr, incarnation) = (client_addr.to_owned(), me.incarnation);
+                    let client_addr = client_addr.to_owned();
+                    let incarnation = me.incarnation;
                     let versions = me.versions;
                     members.insert(id, Peer { name, peer_addr, client_addr, incarnation, versions });
                     continue;
@@ -164,7 +166,8 @@ impl Formation {
                         .map_err(|why| FormationError::Confused(format!("{name}: {why}")))?;
                     members.insert(id, Peer { name, peer_addr, client_addr, incarnation, versions });
                 } else {
-                    let (name, at) = (me.name.clone(), name);
+                    let at = name;
+                    let name = me.name.clone();
                     return Err(FormationError::AlreadyFormed { name, at, cluster: hex(&hello.cluster_id) });
                 }
             }
@@ -244,7 +247,8 @@ fn conclude(answers: &[Option<Answer>], first: bool) -> Result<Option<Founding>,
             Some((_, hello)) if hello.cluster_id.is_empty() => {}
             // A founder numbers the nodes by their places. Any other id was given by a cluster that began.
             Some((at, hello)) if hello.node_id == place && has_empty_log(hello) => {
-                let (at, cluster) = (at.clone(), hex(&hello.cluster_id));
+                let at = at.clone();
+                let cluster = hex(&hello.cluster_id);
                 left_behind.get_or_insert(FormationError::FounderLost { at, cluster });
             }
             _ => return Ok(None),

@@ -37,7 +37,8 @@ struct Watch {
 pub async fn run(replica: Replica) {
     let mut interval = tokio::time::interval(LOOK_INTERVAL);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut leadership, mut news) = (replica.leadership(), replica.reports().news());
+    let mut leadership = replica.leadership();
+    let mut news = replica.reports().news();
     let mut watch = Watch::default();
     loop {
         tokio::select! {
@@ -53,7 +54,8 @@ pub async fn run(replica: Replica) {
 
 impl Watch {
     async fn look(&mut self, replica: &Replica, leadership: &Leadership) {
-        let (own, settings) = (replica.health().report(), replica.settings());
+        let own = replica.health().report();
+        let settings = replica.settings();
         self.say(replica, &own);
         // Who is in need leaves it to the others to stand for election, as long as there is or may be another
         // leader.

@@ -82,7 +82,8 @@ mod tests {
     async fn log_entries_following_a_snapshot_are_retained_until_shortly_after_its_transfer() {
         let under_way = Arc::new(InflightSnapshots::default());
         assert_eq!(under_way.oldest(), None);
-        let (first, second) = (under_way.begin(70), under_way.begin(90));
+        let first = under_way.begin(70);
+        let second = under_way.begin(90);
         tokio::time::advance(GRACE * 100).await;
         assert_eq!(under_way.oldest(), Some(70), "however long it takes");
         first.arrived();

@@ -128,7 +128,9 @@ impl RaftLogReader<Types> for LogStore {
     /// The last entry of each leader: openraft's start expects that, though the trait's text says the first.
     /// Its own search would read some ten entries from the disk for each of them.
     async fn get_key_log_ids(&mut self, range: RangeInclusive<LogId>) -> io::Result<Vec<LogId>> {
-        let (mut from, to, mut lasts) = (range.start().index, range.end().index + 1, Vec::new());
+        let mut from = range.start().index;
+        let to = range.end().index + 1;
+        let mut lasts = Vec::new();
         while from < to {
             let last = self.last_of_leader(from, to)?;
             from = last.index + 1;

@@ -125,7 +125,8 @@ impl Replica {
         let membership = stored.membership();
         let mut moved = BTreeSet::new();
         let member = |(id, peer): (&u64, &Peer)| {
-            let (id, mut peer) = (*id, peer.clone());
+            let id = *id;
+            let mut peer = peer.clone();
             if self.addresses().correct(id, &mut peer) {
                 moved.insert(id);
             }

@@ -20,7 +20,8 @@ pub struct Meters {
 impl Default for Meters {
     fn default() -> Self {
         let (sent, installed, elections, leader_changes) = Default::default();
-        let (applied, entries) = (Meter::new(8), Meter::new(512));
+        let applied = Meter::new(8);
+        let entries = Meter::new(512);
         Self { applied, entries, sent, installed, elections, leader_changes }
     }
 }

@@ -176,8 +176,10 @@ pub struct Connections(pub Arc<Network>);
 impl Connections {
     fn connect(&self, target: u64, peer: &Peer, purpose: Purpose) -> Connection {
         // A connection outlives the replica for a moment, and must not hold its stores.
-        let (shared, created_with) = (Arc::downgrade(&self.0), peer.clone());
-        let (greeting, problem) = (Greeting::default(), Problem::default());
+        let shared = Arc::downgrade(&self.0);
+        let created_with = peer.clone();
+        let greeting = Greeting::default();
+        let problem = Problem::default();
         let connects = greeting.on_connect();
         let addr = Arc::new(move || {
             connects();
@@ -187,7 +189,8 @@ impl Connections {
             }
         });
         let channel = peers::channel(&self.0.transport, addr);
-        let (shared, client) = (self.0.clone(), peers::client_on(channel.clone()));
+        let shared = self.0.clone();
+        let client = peers::client_on(channel.clone());
         Connection { shared, target, peer: peer.clone(), purpose, channel, client, greeting, problem }
     }
 }
@@ -239,7 +242,8 @@ impl Connection {
         match tokio::time::timeout(deadline, call).await {
             Ok(answer) => answer.map(tonic::Response::into_inner).map_err(|s| rpc_error(&s)),
             Err(_) => {
-                let (id, target) = (self.shared.me.node_id, self.target);
+                let id = self.shared.me.node_id;
+                let target = self.target;
                 Err(RPCError::Timeout(Timeout { action, id, target, timeout: deadline }))
             }
         }
@@ -296,7 +300,8 @@ impl Connection {
 
     /// Makes sure who is at the other end.
     async fn greet(&mut self, term: u64) -> Result<(), Unreachable<Types>> {
-        let (shared, peer) = (&self.shared, (self.target, &self.peer));
+        let shared = &self.shared;
+        let peer = (self.target, &self.peer);
         let me = (&shared.me, shared.gate.active());
         match peers::hello(&mut self.client, me, peer, (shared.shard, term), &shared.confirmed).await {
             Ok(place) => {
@@ -325,7 +330,8 @@ impl Connection {
         let Some(term) = first.map(|request| request.vote.leader_id.term) else {
             return Ok(futures::stream::empty().boxed());
         };
-        let (target, shard) = (self.target, self.shared.shard);
+        let target = self.target;
+        let shard = self.shared.shard;
         let shared = self.shared.clone();
         if tokio::time::timeout(STUCK_TIMEOUT, self.until_sent_entries()).await.is_err() {
             return Err(RPCError::Unreachable(self.takes_nothing()));
@@ -339,7 +345,8 @@ impl Connection {
         let input =
             until_deposed(with_next_entries(input), term, move || vote.vote().map_or(0, |vote| vote.term));
         let input = input.take_while(move |request| futures::future::ready(!is_of_purged(request, &log)));
-        let (ends, name) = (shared.clone(), self.peer.name.clone());
+        let ends = shared.clone();
+        let name = self.peer.name.clone();
         let input = input.take_while(move |request| futures::future::ready(ends.can_send(request, &name)));
         let (requests, guard) = abortable(input.map(move |request| append_to_wire(request, route.take())));
         let answers = append_call::append(self.channel.clone(), requests).await.map_err(|s| rpc_error(&s))?;

@@ -161,7 +161,9 @@ pub async fn ask(transport: &Arc<dyn Transport>, me: &Me, addr: &str) -> Result<
     let place = Place { peer_addr: answer.peer_addr, client_addr: answer.client_addr };
     let members = answer.members.into_iter().filter(|_| is_ours).map(|member| member.peer_addr).collect();
     let tail = answer.tails.into_iter().find_map(|tail| tail.last).map_or((0, 0), |id| (id.term, id.index));
-    let (node_id, name, incarnation) = (answer.node_id, answer.name, answer.incarnation);
+    let node_id = answer.node_id;
+    let name = answer.name;
+    let incarnation = answer.incarnation;
     Ok(NodeStatus { node_id, name, incarnation, versions, removed, place, members, tail })
 }
 

@@ -61,7 +61,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn watchdog_times_out_only_when_a_task_stops_making_progress() {
-        let (deadline, step) = (Duration::from_secs(30), Duration::from_secs(29));
+        let deadline = Duration::from_secs(30);
+        let step = Duration::from_secs(29);
         let progress = Progress::new(deadline);
         let work = async {
             for _ in 0..1000 {
@@ -83,7 +84,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn shortening_the_watchdog_timeout_takes_effect_immediately() {
-        let (long, short) = (Duration::from_secs(60), Duration::from_secs(5));
+        let long = Duration::from_secs(60);
+        let short = Duration::from_secs(5);
         let began = Instant::now();
         let is_short = move || began.elapsed() >= Duration::from_secs(20);
         let progress = Progress::with(move || if is_short() { short } else { long });

@@ -44,10 +44,12 @@ pub struct Survivor {
 /// # Errors
 /// The disk failed.
 pub async fn go_on_alone(log: &ShardLog, state: &State, survivor: Survivor) -> Result<(), Error> {
-    let (id, batch) = (survivor.id, new_epoch(state, &survivor)?);
+    let id = survivor.id;
+    let batch = new_epoch(state, &survivor)?;
     let last = log.last().or_else(|| log.purged());
     let former = log.vote().map_or(0, |vote| vote.term).max(last.map_or(0, |last| last.term));
-    let (term, index) = (former + 1, last.map_or(0, |last| last.index));
+    let term = former + 1;
+    let index = last.map_or(0, |last| last.index);
     log.save_vote(Vote { term, node: id, committed: false }).await.map_err(stopped)?;
     let entry = |more: u64, payload| {
         let log_id = log_id_from_store(LogId { term, node: id, index: index + more });

@@ -157,10 +157,12 @@ impl fmt::Display for Shortage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let says = |Short { name, report }: &Short| {
             let waits = if report.waiting { ", and a write is waiting for disk space" } else { "" };
-            let (free, reserve) = (in_mib(report.free_bytes), in_mib(report.reserve_bytes));
+            let free = in_mib(report.free_bytes);
+            let reserve = in_mib(report.reserve_bytes);
             format!("{name} has {free} free (reserve: {reserve}){waits}")
         };
-        let (short, voters): (Vec<String>, usize) = (self.nodes.iter().map(says).collect(), self.voters);
+        let short: Vec<String> = self.nodes.iter().map(says).collect();
+        let voters: usize = self.voters;
         let majority = voters / 2 + 1;
         write!(
             f,
@@ -210,10 +212,12 @@ mod tests {
         let stalled = Report { stalled: Duration::from_secs(6), ..report };
         reports.note(2, stalled);
         assert!(news.has_changed().unwrap());
-        let (now, second) = (Instant::now(), Duration::from_secs(1));
+        let now = Instant::now();
+        let second = Duration::from_secs(1);
         assert_eq!(reports.within_at(second, now), [(2, stalled)].into());
         assert!(reports.within_at(second, now + 2 * second).is_empty());
-        let (minute, five) = (60 * second, 5 * second);
+        let minute = 60 * second;
+        let five = 5 * second;
         assert!(reports.is_stuck(2, minute, five) && !reports.is_stuck(3, minute, five));
         assert!(!reports.is_stuck(2, minute, 7 * second));
         assert!(!reports.is_stuck(2, Duration::ZERO, five), "of somebody who says nothing nobody knows");

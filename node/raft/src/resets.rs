@@ -39,7 +39,8 @@ mod tests {
     async fn resetting_a_follower_ends_only_its_open_replication_streams() {
         let resets = Resets::default();
         assert!(!resets.reset(2), "there is none");
-        let (two, three) = (resets.asked(2), resets.asked(3));
+        let two = resets.asked(2);
+        let three = resets.asked(3);
         assert!(resets.reset(2));
         two.await;
         let again = resets.asked(2);

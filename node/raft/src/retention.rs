@@ -26,7 +26,8 @@ pub async fn run(replica: Replica) {
     let settings = replica.settings().clone();
     let mut interval = tokio::time::interval(settings.retention_interval);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut asked, mut spared) = (None, Spared::default());
+    let mut asked = None;
+    let mut spared = Spared::default();
     loop {
         interval.tick().await;
         let is_short = replica.log().room().is_short() || replica.state().room().is_short();
@@ -105,7 +106,8 @@ impl Spared {
 /// Whether the log holds bodies, and so few that they fit into this node's state and on each spared follower.
 /// Otherwise one old message would keep the log, and with it the snapshot from being offered.
 fn are_bodies_few(replica: &Replica) -> bool {
-    let (bytes, room) = (replica.state().bytes_in_log(), replica.state().room());
+    let bytes = replica.state().bytes_in_log();
+    let room = replica.state().room();
     let reports = replica.reports().within(replica.settings().silent_after());
     let fits = |id: &u64| reports.get(id).is_some_and(|report| bytes < report.free_bytes);
     (1..room.free_bytes.saturating_sub(room.reserve_bytes)).contains(&bytes)
@@ -122,7 +124,8 @@ fn bound(is_short: bool, bytes_max: u64) -> u64 {
 /// and the log is as long as the backlog; unless more of it is of no use than of use, or it takes up half of
 /// its room. Returns up to where it was asked to be purged.
 async fn keep_within_bounds(replica: &Replica, bytes_max: u64) -> Result<Option<u64>, Error> {
-    let (log, state) = (replica.log(), replica.state());
+    let log = replica.log();
+    let state = replica.state();
     let to_the_tip = buggify("raft/retention/purge_to_the_tip");
     let bytes = log.bytes();
     if bytes <= bytes_max && !to_the_tip {

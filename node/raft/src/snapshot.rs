@@ -99,7 +99,8 @@ pub async fn send(
         bytes: snapshot.bytes(),
         ..Default::default()
     };
-    let (chunks, throttle) = (Some(snapshot.read_ahead()), Throttle::new(bytes_per_second));
+    let chunks = Some(snapshot.read_ahead());
+    let throttle = Throttle::new(bytes_per_second);
     let mut sending =
         Sending { head, chunks, throttle, marks: VecDeque::new(), rows_most: 0, began: Instant::now() };
     loop {
@@ -182,7 +183,8 @@ impl Sending {
                 return Err(NotSent::Interrupted("the stream was lost midway".into()));
             }
             self.throttle.pass(chunk.bytes.len() as u64).await;
-            (digest, rows) = (digest.and(&chunk.bytes), rows + chunk.rows);
+            digest = digest.and(&chunk.bytes);
+            rows = rows + chunk.rows;
             if self.marks.len() == MARKS_MAX {
                 self.marks.pop_front();
             }

@@ -48,7 +48,8 @@ impl Ask {
 
     /// Asks the next member, or all, if it is time, and ends this node if it is told that it is none.
     pub(super) async fn next(&mut self, parts: &Parts) {
-        let (me, replica) = (&parts.me, &parts.replica);
+        let me = &parts.me;
+        let replica = &parts.replica;
         let membership = replica.membership();
         // What a node that was away knows of the addresses may be old, its own included.
         let is_lost = membership.moved.contains(&me.node_id) || !replica.is_in_touch() || parts.leads();
@@ -66,7 +67,8 @@ impl Ask {
             others.remove(&me.place.peer_addr);
         }
         self.turn += 1;
-        let (all, one) = (others.len(), self.turn % others.len().max(1));
+        let all = others.len();
+        let one = self.turn % others.len().max(1);
         let to_ask = others.into_iter().skip(if is_lost { 0 } else { one });
         let to_ask = to_ask.take(if is_lost { all } else { 1 });
         let asked = to_ask.map(|addr| async move {

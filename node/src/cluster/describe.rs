@@ -29,7 +29,8 @@ impl Parts {
         });
         for (id, place, found) in join_all(asked).await {
             if let Some(name) = found {
-                let (peers, clients) = (&place.peer_addr, &place.client_addr);
+                let peers = &place.peer_addr;
+                let clients = &place.client_addr;
                 tracing::info!("{name} (id {id}) has moved: peer address {peers}, client address {clients}");
                 self.replica.found(id, place);
             }
@@ -56,7 +57,9 @@ impl Parts {
             return false;
         }
         for Member { id, peer } in &others {
-            let (name, addr, versions) = (&peer.name, &peer.peer_addr, peer.versions);
+            let name = &peer.name;
+            let addr = &peer.peer_addr;
+            let versions = peer.versions;
             tracing::info!("updating member {name} (id {id}): address {addr}, supports {versions}");
         }
         if let Err(e) = self.replica.describe(others, membership).await {

@@ -150,7 +150,8 @@ impl Parts {
 
     /// The new node must answer at the address that all members will know it by.
     async fn look_at(&self, new: &Peer) -> Result<(), String> {
-        let (name, addr) = (&new.name, &new.peer_addr);
+        let name = &new.name;
+        let addr = &new.peer_addr;
         let answer = peers::ask(&self.transport, &self.me, addr).await;
         let account = answer
             .map_err(|problem| format!("{name} is unreachable at {addr}: {problem}; check --peer-addr"))?;

@@ -90,7 +90,8 @@ impl Rounds {
         }
         let new: Vec<u64> = membership.learners().map(|member| member.id).collect();
         let replica = &parts.replica;
-        let (now, last) = (Instant::now(), replica.last_index());
+        let now = Instant::now();
+        let last = replica.last_index();
         if membership.committed
             && let Some(id) = self.caught_up(now, &new, last, |id| replica.matched(id))
         {
@@ -128,7 +129,8 @@ mod tests {
 
     #[test]
     fn learner_is_promoted_only_after_finishing_a_catch_up_round_within_the_time_limit() {
-        let (mut rounds, start) = (Rounds::default(), Instant::now());
+        let mut rounds = Rounds::default();
+        let start = Instant::now();
         let mut look = |at: Duration, last, fifth| {
             rounds.caught_up(start + at, &[4, 5], last, |id| (id == 5).then_some(fifth))
         };

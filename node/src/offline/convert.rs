@@ -65,7 +65,8 @@ fn newest(from: &[PathBuf], allow_minority: bool) -> Result<LegacyNode, StartErr
         membership = if kind == Kind::Membership { payload } else { membership };
     }
     for voters in voters_from_bytes(membership).map_err(failed)? {
-        let (have, all) = (voters.iter().filter(|id| given.contains(id)).count(), voters.len());
+        let have = voters.iter().filter(|id| given.contains(id)).count();
+        let all = voters.len();
         if 2 * have <= all && !allow_minority {
             return Err(failed(format!(
                 "only {have} of the {all} voters' directories were given, so confirmed writes may be \

@@ -141,7 +141,8 @@ async fn fill(
     backup: BackupBytes,
     later: Option<Later<'_>>,
 ) -> Result<Restored, StartError> {
-    let (mut sections, mut shards) = (Sections::new(backup), Vec::new());
+    let mut sections = Sections::new(backup);
+    let mut shards = Vec::new();
     let head = loop {
         match sections.head().await? {
             head if head.shard == FIRST => break head,
@@ -178,7 +179,8 @@ pub(super) async fn finish(
     (index, time_ms): (u64, u64),
     then: Vec<Op>,
 ) -> Result<Restored, StartError> {
-    let (subject, peer) = (format!("{}:{index}", hex(&backup.head.cluster_id)), peer_of(node, parts));
+    let subject = format!("{}:{index}", hex(&backup.head.cluster_id));
+    let peer = peer_of(node, parts);
     let note = RecordAudit { act: Act::RestoreCluster.into(), subject, done: true };
     go_on_alone(
         &node.log,
@@ -267,8 +269,10 @@ impl<S: Stream<Item = Result<Bytes, String>> + Unpin> Sections<S> {
 impl Later<'_> {
     /// Whether they follow this backup, and reach as far as they are to.
     fn check(&self, head: &Head) -> Result<(), String> {
-        let (Stopped { identity, log, .. }, from) = (self.node, head.last.index);
-        let (name, last) = (&identity.name, log.last().map_or(0, |id| id.index));
+        let Stopped { identity, log, .. } = self.node;
+        let from = head.last.index;
+        let name = &identity.name;
+        let last = log.last().map_or(0, |id| id.index);
         if identity.cluster_id != head.cluster_id {
             return Err(format!("the log of {name} and the backup are from different clusters"));
         }

@@ -29,7 +29,8 @@ pub async fn restore_shard(
 ) -> Result<Restored, StartError> {
     let root = DataDir::open_to_read(&config.data_dir)?;
     let identity = root.identity().ok_or(StartError::NoCluster)?;
-    let (config, mut sections) = (&Config { name: identity.name, ..config.clone() }, Sections::new(backup));
+    let config = &Config { name: identity.name, ..config.clone() };
+    let mut sections = Sections::new(backup);
     let path = shard_dirs::path(&config.data_dir, id);
     if id == FIRST || path.exists() && DataDir::open_to_restore(&path)?.identity().is_some() {
         return Err(StartError::Restore(format!("{} already has a replica of shard {id}", config.name)));

@@ -65,7 +65,8 @@ impl Keeper {
 
     /// Starts the replicas that are on disk. With `--rejoin`, a damaged one is set aside.
     pub(crate) async fn open_all(&self) -> Result<BTreeMap<ShardId, Option<Running>>, StartError> {
-        let (config, mut all) = (&self.0.base.config, BTreeMap::new());
+        let config = &self.0.base.config;
+        let mut all = BTreeMap::new();
         shard_dirs::sweep(&config.data_dir)?;
         let ids = shard_dirs::list(&config.data_dir)?;
         self.0.descriptors.fit(ids.len(), 0);
@@ -89,7 +90,8 @@ impl Keeper {
 
     /// Runs until the node stops, and closes all replicas.
     pub(crate) async fn run(self, opened: BTreeMap<ShardId, Option<Running>>) {
-        let (stop, mut known) = (self.0.base.stop.clone(), self.directory().subscribe());
+        let stop = self.0.base.stop.clone();
+        let mut known = self.directory().subscribe();
         let mut ids: BTreeSet<ShardId> = opened.keys().copied().collect();
         let spawn = |id, running| tokio::spawn(self.clone().keep(id, running));
         let mut lives: FuturesUnordered<_> =
@@ -182,7 +184,8 @@ impl Keeper {
                 && let Some(Some(TakenIn { cluster_id, node_id, joined_at })) =
                     stop.run_until_cancelled(self.enter(id, incarnation)).await
             {
-                let (name, dir) = (config.name.clone(), dir.clone());
+                let name = config.name.clone();
+                let dir = dir.clone();
                 let identity = Identity {
                     format_version: FORMAT,
                     cluster_id,
@@ -222,7 +225,8 @@ impl Keeper {
 
     /// Gets the node an identity in the shard. `None` if it is no longer wanted there.
     async fn enter(&self, id: ShardId, incarnation: [u8; 16]) -> Option<TakenIn> {
-        let (Base { config, parts, place, .. }, mut known) = (&self.0.base, self.directory().subscribe());
+        let Base { config, parts, place, .. } = &self.0.base;
+        let mut known = self.directory().subscribe();
         loop {
             let catalogue = known.borrow_and_update().clone();
             let entry = catalogue.layout.shard(id).filter(|entry| entry.wants(&config.name))?;
@@ -240,8 +244,8 @@ impl Keeper {
                 transport: parts.transport.clone(),
                 shard: Some((id, entry.cluster_id.clone())),
             };
-            let (seeds, has_changed) =
-                (self.directory().seeds(id), |now: &Arc<Catalogue>| now.layout.shard(id) != Some(entry));
+            let seeds = self.directory().seeds(id);
+            let has_changed = |now: &Arc<Catalogue>| now.layout.shard(id) != Some(entry);
             let changed = async { drop(known.wait_for(has_changed).await) };
             tokio::select! {
                 biased;
@@ -260,9 +264,11 @@ impl Keeper {
 
     /// Returns when the replica has stopped.
     async fn serve(&self, mut running: Running) -> Then {
-        let (shard, base) = (running.shard.clone(), &self.0.base);
+        let shard = running.shard.clone();
+        let base = &self.0.base;
         running.spawn(self.directory().clone().keep_copy(shard.clone()));
-        let (keeper, replica) = (self.clone(), shard.replica.clone());
+        let keeper = self.clone();
+        let replica = shard.replica.clone();
         running.spawn(async move {
             cluster::caught_up(replica.me(), &replica, &keeper.0.base.parts.transport).await;
             keeper.0.caught_up.lock().insert(replica.me().shard);
@@ -308,7 +314,9 @@ impl Keeper {
 
     /// Returns when the cluster has gone on without this replica's Raft group.
     async fn superseded(&self, shard: &Shard) -> Then {
-        let (directory, id, mut known) = (self.directory(), shard.id(), self.directory().subscribe());
+        let directory = self.directory();
+        let id = shard.id();
+        let mut known = self.directory().subscribe();
         loop {
             let catalogue = known.borrow_and_update().clone();
             if catalogue.revision == 0 || is_listed(&catalogue, shard) {
@@ -335,7 +343,8 @@ impl Keeper {
 
     /// Retries until it is done. A response on its way may hold the files a little longer than the replica.
     async fn dispose(&self, id: ShardId, then: Then) {
-        let (Base { config, parts, .. }, began) = (&self.0.base, Instant::now());
+        let Base { config, parts, .. } = &self.0.base;
+        let began = Instant::now();
         loop {
             let root = config.data_dir.clone();
             let recorded = self.directory().last_recovery(id);
@@ -385,7 +394,8 @@ async fn found_if_new(shard: &Shard) -> Result<(), StartError> {
     if me.node_id != FOUNDER || shard.replica.is_initialized().await? {
         return Ok(());
     }
-    let (peer_addr, client_addr) = (me.place.peer_addr, me.place.client_addr);
+    let peer_addr = me.place.peer_addr;
+    let client_addr = me.place.client_addr;
     let peer =
         Peer { name: me.name, incarnation: me.incarnation, peer_addr, client_addr, versions: me.versions };
     Ok(shard.replica.initialize([(FOUNDER, peer)].into()).await?)

@@ -61,7 +61,9 @@ impl Base {
         (log, shard_log, state): (Log, ShardLog, State),
         members: Members,
     ) -> Result<Running, StartError> {
-        let (config, parts, stop) = (&self.config, &self.parts, self.stop.child_token());
+        let config = &self.config;
+        let parts = &self.parts;
+        let stop = self.stop.child_token();
         #[expect(clippy::disallowed_methods, reason = "the hub takes each at once and waits for nobody")]
         let (applied_tx, applied) = mpsc::unbounded_channel();
         let clock = parts.clock.clone();
@@ -90,7 +92,8 @@ impl Base {
             stop: stop.clone(),
         });
         tasks.push(packer);
-        let (leadership, interceptor) = (replica.leadership(), parts.interceptor.clone());
+        let leadership = replica.leadership();
+        let interceptor = parts.interceptor.clone();
         let shard = Shard { leadership, replica: replica.clone(), proposer, time, hub, interceptor };
         self.peer_api.add_replica(replica);
         let samples_rates = parts.http_api.is_some() && config.http.is_enabled;

@@ -183,10 +183,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn full_admission_queue_rejects_further_requests() {
         let admission = Admission::new(&Limits { unanswered_bytes_max: 1 << 20 });
-        let (half, all) = (3 << 17, 1 << 20); // half of a namespace's share
+        let half = 3 << 17;
+        let all = 1 << 20; // half of a namespace's share
         let first = admission.room("shop", all).await.expect("it is let in");
-        let (second, third) = (admission.room("shop", half), admission.room("shop", half));
-        let (mut second, mut third) = (Box::pin(second), Box::pin(third));
+        let second = admission.room("shop", half);
+        let third = admission.room("shop", half);
+        let mut second = Box::pin(second);
+        let mut third = Box::pin(third);
         let soon = std::time::Duration::from_secs(9);
         assert!(tokio::time::timeout(soon, &mut second).await.is_err(), "it waits");
         assert!(tokio::time::timeout(soon, &mut third).await.is_err(), "it waits");

@@ -158,7 +158,9 @@ impl Service {
         }
         let changed = Arc::new(CancellationToken::new());
         all.insert(key, Arc::downgrade(&changed));
-        let (service, context, own) = (self.clone(), context.clone(), Arc::clone(&changed));
+        let service = self.clone();
+        let context = context.clone();
+        let own = Arc::clone(&changed);
         self.0.streams.spawn(self.0.stopping.clone().run_until_cancelled_owned(async move {
             loop {
                 tokio::time::sleep(LOOK_INTERVAL).await;

@@ -40,7 +40,8 @@ impl Service {
     ) -> Result<impl Stream<Item = Result<Bytes, QueryError>> + use<>, QueryError> {
         self.query(context, [Need::Admin], |_| Ok(())).await?;
         let turn = self.0.backups.clone().try_acquire_owned().map_err(|_| Overload::Backups)?;
-        let (service, context) = (self.clone(), context.clone());
+        let service = self.clone();
+        let context = context.clone();
         Ok(self.stream_backup(|pieces| async move {
             let _turn = turn;
             service.send_all(&context, Throttle::new(bytes_per_second), &pieces).await
@@ -52,7 +53,8 @@ impl Service {
         send: impl FnOnce(Pieces) -> F,
     ) -> ReceiverStream<Result<Bytes, QueryError>> {
         let (pieces, taken) = mpsc::channel(PIECES_AHEAD + 1);
-        let (stopping, sending) = (self.0.stopping.clone(), Box::pin(send(pieces.clone())));
+        let stopping = self.0.stopping.clone();
+        let sending = Box::pin(send(pieces.clone()));
         self.0.streams.spawn(async move {
             // A place is kept for the error: a stream that just ends says that the backup is complete.
             let Ok(last_word) = pieces.try_reserve() else { return };
@@ -147,7 +149,8 @@ async fn send(mut bytes: Bytes, throttle: &mut Throttle, pieces: &Pieces) -> Res
 /// Returns when the node needs the room that a backup holds. One that began with little room goes on until a
 /// write waits: it may be the operator's way out.
 async fn in_the_way(shard: &Shard) {
-    let (log, state) = (shard.replica.log(), shard.state());
+    let log = shard.replica.log();
+    let state = shard.state();
     let is_short = || log.room().is_short() || state.room().is_short();
     let was_short = is_short();
     while !(state.is_held_up() || log.room().waiting || is_short() && !was_short) {

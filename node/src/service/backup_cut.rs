@@ -119,7 +119,8 @@ impl Service {
         id: ShardId,
         mut steps: S,
     ) -> Result<ReceiverStream<Result<Bytes, QueryError>>, QueryError> {
-        let (cluster_id, served) = (self.me()?.cluster_id, self.served(id).ok_or(Unavailable::NoQuorum)?);
+        let cluster_id = self.me()?.cluster_id;
+        let served = self.served(id).ok_or(Unavailable::NoQuorum)?;
         if self.0.directory.lacks_recovery(&served.shard.replica) {
             return Err(Unavailable::ShardDown(id).into());
         }

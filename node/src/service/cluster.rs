@@ -55,7 +55,8 @@ impl Service {
     /// # Errors
     /// See [`Unavailable`].
     pub async fn members(&self, _admitted: &Context, id: ShardId) -> Result<Members, Unavailable> {
-        let (directory, cluster_id) = (&self.0.directory, self.me()?.cluster_id);
+        let directory = &self.0.directory;
+        let cluster_id = self.me()?.cluster_id;
         let Some(shard) = directory.replica(id) else {
             let leader = directory.ask_hosts(id).await.filter(|host| host.leads).map_or(0, |host| host.id);
             let mut membership = self.nodes();
@@ -70,7 +71,8 @@ impl Service {
 
     /// The members of shard 0, and the data nodes.
     pub(super) fn nodes(&self) -> Membership {
-        let (catalogue, first) = (self.0.directory.catalogue(), self.0.directory.replica(FIRST));
+        let catalogue = self.0.directory.catalogue();
+        let first = self.0.directory.replica(FIRST);
         let listed = catalogue.layout.nodes.iter().filter(|node| node.is_data_node || first.is_none());
         let mut all = first.as_ref().map(|first| first.replica.membership()).unwrap_or_default();
         all.members.extend(listed.map(|node| Member { id: node.id, peer: peer_of(node) }));
@@ -86,7 +88,9 @@ impl Service {
     /// # Errors
     /// See [`Unavailable`].
     pub async fn accounts(&self, _admitted: &Context) -> Result<Vec<NodeStatus>, Unavailable> {
-        let (me, membership, directory) = (self.me()?, self.nodes(), &self.0.directory);
+        let me = self.me()?;
+        let membership = self.nodes();
+        let directory = &self.0.directory;
         // A new member that has not heard of itself yet knows no members, or those of long ago.
         if membership.members.is_empty() || !directory.is_data_node() && membership.index() < me.joined_at {
             return Err(Unavailable::Forming);
@@ -100,7 +104,8 @@ impl Service {
     }
 
     pub(super) async fn ask_all(&self, me: &Me, membership: &Membership) -> Vec<NodeStatus> {
-        let (catalogue, shard) = (self.0.directory.catalogue(), self.0.directory.replica(me.shard));
+        let catalogue = self.0.directory.catalogue();
+        let shard = self.0.directory.replica(me.shard);
         let now_ms = |shard: &Shard| shard.time.known_ms().unwrap_or_else(|| shard.replica.wall_ms());
         let asked = membership.members.iter().map(async |Member { id, peer }| {
             let asked_ms = shard.as_ref().map_or_else(|| self.0.directory.now_ms(), now_ms);

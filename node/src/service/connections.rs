@@ -23,7 +23,8 @@ impl Service {
         context: Context,
     ) -> Result<impl Future<Output = Unavailable> + Send + use<>, QueryError> {
         self.query(&context, [Need::Something], |_| Ok(())).await?;
-        let (service, shard) = (self.clone(), self.shard(&context)?.clone());
+        let service = self.clone();
+        let shard = self.shard(&context)?.clone();
         Ok(async move {
             tokio::select! {
                 biased;
@@ -110,7 +111,9 @@ mod tests {
     fn per_user_connection_limit_counts_streams_on_one_connection_once() {
         let all = Arc::new(Shares::default());
         let take = |connection, max| all.take("ada".into(), ("clients", connection), max);
-        let (first, again, other) = (take(1, 2), take(1, 2), take(2, 2));
+        let first = take(1, 2);
+        let again = take(1, 2);
+        let other = take(2, 2);
         assert!(first.is_some() && again.is_some() && other.is_some());
         assert!(take(3, 2).is_none() && take(2, 2).is_some(), "a third connection is one too many");
         assert!(

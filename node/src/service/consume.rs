@@ -120,7 +120,8 @@ impl Service {
             && (attach.priority != 0 || attach.discards)
             && !self.is_active(context, OUTBOXES).await?
         {
-            (attach.priority, attach.discards) = (0, false);
+            attach.priority = 0;
+            attach.discards = false;
         }
         let asked = Instant::now();
         let attached = self.propose(context, attach).await?;
@@ -132,7 +133,8 @@ impl Service {
         let (events, ready) = Ready::new(EVENTS_WAITING_MAX);
         let Attached { consumer, generation, settings, .. } = attached;
         let is_ordered = settings.order() != Order::None;
-        let (service, context) = (self.clone(), context.clone());
+        let service = self.clone();
+        let context = context.clone();
         let session = Session {
             service,
             context,
@@ -206,7 +208,8 @@ impl<E> Session<E> {
     }
 
     async fn take(&self, request: Request) -> Result<InOrder<E>, CommandError> {
-        let (consumer, generation) = (self.consumer, self.generation);
+        let consumer = self.consumer;
+        let generation = self.generation;
         Ok(match request {
             Request::Settle { id, ranges, .. } if ranges.is_empty() => {
                 InOrder::Time(id, self.shard.time.now_ms())
@@ -244,7 +247,9 @@ impl<E> Session<E> {
         mut news: mpsc::Receiver<Notification>,
         mut in_order: mpsc::Receiver<InOrder<E>>,
     ) -> Result<(), Cut<E>> {
-        let (resumed, settings, now_ms) = (attached.resumed, attached.settings, self.now_ms);
+        let resumed = attached.resumed;
+        let settings = attached.settings;
+        let now_ms = self.now_ms;
         self.send(Event::Attached { resumed, settings, now_ms }).await?;
         // The stream hears every lease assigned from here on; those before it are in the state.
         let held = self.held(self.consumer)?;

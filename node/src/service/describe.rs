@@ -317,7 +317,8 @@ impl Describe for RaiseError {
         let of = |reason| Description::new(reason, self.to_string());
         match self {
             Self::NotRead { name, id, versions, to } => {
-                let (from, up_to) = (versions.reads_from, versions.reads_to);
+                let from = versions.reads_from;
+                let up_to = versions.reads_to;
                 of(Reason::VersionNotRead).with([
                     ("member", name),
                     ("id", id),

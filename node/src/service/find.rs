@@ -47,7 +47,8 @@ impl Service {
         text: &str,
         after: &str,
     ) -> Result<(Vec<Matches>, Option<String>), QueryError> {
-        let (mut sources, mut next) = (Vec::new(), None);
+        let mut sources = Vec::new();
+        let mut next = None;
         let collect = |QueueSummary { name, subs, .. }| {
             if context.permit(Need::To(Permission::Peek, Subject::Queue(&name))).is_ok() {
                 sources.extend(subs.into_iter().map(|sub| (name.clone(), sub.name, sub.stat.parked > 0)));

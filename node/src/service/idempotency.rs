@@ -122,7 +122,9 @@ impl Service {
             return Err(Overload::IdempotencyKeys.into());
         }
         let (ProducerOpened { producer, epoch, .. }, seq) = self.next_number(context, once.window_ms).await?;
-        (transaction.producer, transaction.epoch, transaction.seq) = (producer, epoch, seq);
+        transaction.producer = producer;
+        transaction.epoch = epoch;
+        transaction.seq = seq;
         let record = Record { fingerprint: Bytes::copy_from_slice(&once.fingerprint[..16]), producer, seq };
         let is_absent = Condition::Version(RequireVersion { key: key.into(), version: 0 });
         transaction.require.push(Require { condition: Some(is_absent) });

@@ -69,13 +69,15 @@ impl Service {
     /// See [`CommandError`]. Some keys may have been deleted.
     pub async fn delete_keys(&self, context: &Context, prefix: &str) -> Result<(u64, bool), CommandError> {
         let needs = [Need::To(Permission::Peek, Subject::Keys(prefix))];
-        let (mut deleted, mut after) = (0, String::new());
+        let mut deleted = 0;
+        let mut after = String::new();
         for _ in 0..DELETE_BATCHES_MAX {
             let page = (prefix, after.as_str(), TRANSACTION_PARTS_MAX as u32);
             let is_own = |entry: &KvEntry| !quorate_terms::names::is_reserved_key(&entry.key);
             let ((entries, more), _) = self.visible_keys(context, needs, page, is_own).await?;
             let Some(last) = entries.last() else { return Ok((deleted, false)) };
-            (after, deleted) = (last.key.clone(), deleted + entries.len() as u64);
+            after = last.key.clone();
+            deleted = deleted + entries.len() as u64;
             let put = entries.into_iter().map(|one| Put { key: one.key, delete: true, ..Put::default() });
             self.transact(context, Transaction { put: put.collect(), ..Transaction::default() }).await?;
             if !more {

@@ -62,7 +62,8 @@ impl Service {
             self.0.directory.await_current().await;
         }
         let accounts = self.accounts(context).await?;
-        let (catalogue, layout) = (self.0.directory.catalogue(), self.0.directory.layout());
+        let catalogue = self.0.directory.catalogue();
+        let layout = self.0.directory.layout();
         let nodes = hosts(&layout, FIRST).map(|node| node.name.clone()).collect();
         let first = ShardEntry { is_active: true, nodes, ..ShardEntry::default() };
         let info = |entry: &ShardEntry| {

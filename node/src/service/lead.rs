@@ -92,7 +92,8 @@ impl Service {
     /// See [`LeadError`]. Any member can pass it on.
     pub async fn drain(&self, context: &Context, name: &str, drained: bool) -> Result<(), LeadError> {
         context.permit(Need::Admin)?;
-        let (me, membership) = (self.me()?, self.nodes());
+        let me = self.me()?;
+        let membership = self.nodes();
         let Member { id, peer } = named(&membership, name)?;
         if *id == me.node_id {
             self.0.directory.peer_api().drain_all(drained).await;

@@ -38,7 +38,8 @@ impl Service {
         if leases.iter().any(|lease| lease.report.is_some()) {
             return self.settle_singly(context, source, leases).await;
         }
-        let (shard, since) = (self.shard(context)?, Instant::now());
+        let shard = self.shard(context)?;
+        let since = Instant::now();
         let look = |state: &StateReader<'_>| -> Result<Vec<_>, ReadError> {
             let holder = |one: &Range| {
                 read::holder(state, context.namespace(), source, (one.first_position, one.first_token))

@@ -212,7 +212,8 @@ impl Service {
     /// it is about to be taken down. One shard with a leader is enough, so that the outage of another does
     /// not take every node out of a load balancer.
     pub fn readiness(&self) -> [(&'static str, bool); 7] {
-        let (directory, all) = (&self.0.directory, self.all_served());
+        let directory = &self.0.directory;
+        let all = self.all_served();
         let is_confirmed = directory.is_data_node() && directory.is_confirmed_within(CONFIRMED_WITHIN);
         let any = |holds: fn(&Shard) -> bool| all.iter().any(|served| holds(&served.shard));
         let is_drained = directory.peer_api().is_drained() || any(|shard| shard.replica.is_drained());

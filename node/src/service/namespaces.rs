@@ -262,7 +262,8 @@ impl Service {
         limit: usize,
         with_hidden: bool,
     ) -> Result<(Vec<NamespaceInfo>, bool), QueryError> {
-        let (mut found, mut after): (Vec<NamespaceInfo>, String) = (Vec::new(), after.to_owned());
+        let mut found: Vec<NamespaceInfo> = Vec::new();
+        let mut after: String = after.to_owned();
         loop {
             let look = |state: &quorate_storage::state::StateReader<'_>| read::namespaces(state, &after, 0);
             let ((page, more), _) = self.query(context, [Need::Nothing], look).await?;

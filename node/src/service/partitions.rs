@@ -53,7 +53,8 @@ impl Service {
             return Err(CommandError::Internal("unexpected reply type from the state machine".into()));
         };
         let found = read::partitions(&self.shard(context)?.state().read(), context.namespace(), &name);
-        let (settings, partitions) = (Some((settings, filter, forward)), found.unwrap_or(0));
+        let settings = Some((settings, filter, forward));
+        let partitions = found.unwrap_or(0);
         Ok((
             QueueInfo {
                 name,
@@ -171,7 +172,8 @@ impl Service {
         shards: u32,
     ) -> Result<u32, CommandError> {
         context.permit(Need::Admin)?;
-        let (name, deadline) = (or_default(name.into()), Instant::now() + ADD_WITHIN);
+        let name = or_default(name.into());
+        let deadline = Instant::now() + ADD_WITHIN;
         quorate_machine::check_name("name", &name)?;
         let wanted = bounded("partitions", partitions, 1, PARTITIONS_MAX)? as usize;
         let distinct = bounded("shards", shards, SHARDS_MAX, SHARDS_MAX)? as usize;
@@ -230,7 +232,8 @@ impl Service {
         context: &Context,
         name: &str,
     ) -> Result<Vec<Listed>, QueryError> {
-        let (mut stored, mut placed) = (Vec::new(), Vec::new());
+        let mut stored = Vec::new();
+        let mut placed = Vec::new();
         {
             let state = self.shard(context)?.state().read();
             for hidden in read::partition_shards(&state, name)?.into_keys().map(|k| bind(name, k)) {

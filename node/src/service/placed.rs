@@ -48,7 +48,8 @@ impl Service {
         context: &Context,
         placement: Placement,
     ) -> Result<(), CommandError> {
-        let (name, deadline) = (placement.name.clone(), Instant::now() + DELETE_TIMEOUT);
+        let name = placement.name.clone();
+        let deadline = Instant::now() + DELETE_TIMEOUT;
         if !placement.is_closing {
             self.check_empty(&placement).await?;
             self.propose(
@@ -90,7 +91,8 @@ impl Service {
             answers.into_iter().flatten().flatten().map(|it| (it.name.clone(), it)).collect();
         let listed = |placement: Placement| {
             let found = usage.remove(&placement.name);
-            let (shard, is_available) = (shard_of(&placement), found.is_some());
+            let shard = shard_of(&placement);
+            let is_available = found.is_some();
             let NamespaceUsage {
                 queues,
                 subscriptions,

@@ -140,7 +140,8 @@ impl Service {
         if buggify("node/produce/lose_opened") {
             return Err(CommandError::Unknown);
         }
-        let (shard, sequence) = (self.shard(context)?.clone(), Arc::new(Sequence::new(opened.last_seq)));
+        let shard = self.shard(context)?.clone();
+        let sequence = Arc::new(Sequence::new(opened.last_seq));
         let session = Session {
             service: self.clone(),
             shard: shard.clone(),
@@ -151,7 +152,8 @@ impl Service {
         };
         let (answers, stream) = mpsc::channel(ANSWERS_WAITING_MAX);
         let (ordered, in_order) = mpsc::channel(BATCHES_UNANSWERED_MAX);
-        let (service, context) = (self.clone(), context.clone());
+        let service = self.clone();
+        let context = context.clone();
         self.0.streams.spawn(async move {
             let write = answer_in_order((&service, &context), &shard, &sequence, in_order, &answers);
             let read = session.read(batches, ordered);
@@ -213,7 +215,8 @@ impl Session {
     }
 
     async fn offer<E>(&mut self, batch: Batch) -> BatchOutcome<E> {
-        let (first_seq, count) = (batch.first_seq, batch.messages.len() as u64);
+        let first_seq = batch.first_seq;
+        let count = batch.messages.len() as u64;
         self.service.enforce_rate_limit(&self.context, count).await;
         let bytes: usize = batch.messages.iter().map(|encoded| encoded.len() + MESSAGE_BYTES).sum();
         let room =
@@ -262,7 +265,8 @@ impl Session {
     }
 
     fn op(&self, mut batch: Batch) -> Result<Op, CommandError> {
-        let (producer, epoch) = (self.opened.producer, self.opened.epoch);
+        let producer = self.opened.producer;
+        let epoch = self.opened.epoch;
         if batch.close && batch.messages.is_empty() {
             return Ok(CloseProducer { producer, epoch }.into());
         }

@@ -147,7 +147,8 @@ impl Service {
         messages: Vec<Bytes>,
         once: Option<&Idempotency>,
     ) -> Result<Transacted, CommandError> {
-        let (since, count) = (Instant::now(), u32::try_from(messages.len()).unwrap_or(u32::MAX));
+        let since = Instant::now();
+        let count = u32::try_from(messages.len()).unwrap_or(u32::MAX);
         let bytes = messages.iter().map(Bytes::len).sum();
         let transaction = Transaction { publish: vec![(queue, messages)], bytes, ..Transaction::default() };
         let done = self.transact_once(context, transaction, once).await;
@@ -180,7 +181,8 @@ mod tests {
 
     #[test]
     fn publishes_arriving_while_all_writers_are_busy_are_batched() {
-        let (lanes, key) = (Lanes::default(), LaneKey::default());
+        let lanes = Lanes::default();
+        let key = LaneKey::default();
         let started: Vec<_> = (0..40).map(|_| add(&lanes, &key, GATHERED_BYTES_MAX).unwrap()).collect();
         assert_eq!(started.iter().filter(|started| **started).count(), WRITERS_MAX);
         let sizes: Vec<_> = (0..4).map(|_| lanes.take(&key).map(|group| group.len())).collect();
@@ -190,7 +192,8 @@ mod tests {
 
     #[test]
     fn publish_is_rejected_as_overload_when_too_many_are_waiting() {
-        let (lanes, key) = (Lanes::default(), LaneKey::default());
+        let lanes = Lanes::default();
+        let key = LaneKey::default();
         (0..WAITING_MAX).for_each(|_| _ = add(&lanes, &key, 1).unwrap());
         assert_eq!(add(&lanes, &key, 1), Err(Overload::Waiting));
         assert_eq!(lanes.take(&key).unwrap().len(), TRANSACTION_MESSAGES_MAX);

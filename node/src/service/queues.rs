@@ -63,7 +63,9 @@ impl Service {
                 read::differences(&shard.state().read(), &bind(context.namespace(), 0), source, own, delivery)
             && !names.is_empty()
         {
-            let (is_queue, name, settings) = (own.is_some(), name.clone(), names.join(", "));
+            let is_queue = own.is_some();
+            let name = name.clone();
+            let settings = names.join(", ");
             return Refusal::SettingsDiffer { is_queue, name, settings }.into();
         }
         error
@@ -85,7 +87,9 @@ impl Service {
             return self.query(context, [Need::Nothing], |_| Ok((Vec::new(), false))).await;
         }
         let mut after = after.to_owned();
-        let (mut seen, mut applied_index, shard) = (Vec::new(), 0, self.shard(context)?);
+        let mut seen = Vec::new();
+        let mut applied_index = 0;
+        let shard = self.shard(context)?;
         loop {
             let look = |state: &StateReader<'_>| {
                 let (found, more) = read::queues(state, context.namespace(), &after, limit)?;
@@ -109,7 +113,8 @@ impl Service {
     /// # Errors
     /// See [`QueryError`].
     pub async fn queue(&self, context: &Context, name: &str) -> Result<(QueueInfo, u64), QueryError> {
-        let (namespace, shard) = (context.namespace(), self.shard(context)?);
+        let namespace = context.namespace();
+        let shard = self.shard(context)?;
         let look = |state: &StateReader<'_>| with_age(read::queue(state, namespace, name)?, state, shard);
         self.query(context, [Need::Any(name)], look).await
     }
@@ -177,7 +182,8 @@ impl Service {
     pub async fn peek(&self, context: &Context, peek: Peek) -> Result<((Vec<Peeked>, u64), u64), QueryError> {
         let count = bounded("count", peek.count, PEEK_DEFAULT, PAGE_MAX)?;
         let subscription = or_default(peek.subscription);
-        let (namespace, queue) = (context.namespace(), &peek.queue);
+        let namespace = context.namespace();
+        let queue = &peek.queue;
         let need = Need::To(Permission::Peek, Subject::Queue(queue));
         self.query(context, [need], |state| {
             read::peek(state, namespace, queue, &subscription, peek.from_position, count, peek.state)
@@ -211,7 +217,8 @@ impl Service {
         queue: &str,
         subscription: String,
     ) -> Result<(Stat, u64), QueryError> {
-        let (subscription, shard) = (or_default(subscription), self.shard(context)?);
+        let subscription = or_default(subscription);
+        let shard = self.shard(context)?;
         self.query(context, [Need::Any(queue)], |state| {
             aged(read::stat(state, context.namespace(), queue, &subscription)?, state, shard)
         })

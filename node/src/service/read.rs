@@ -78,7 +78,8 @@ impl Service {
         // The first part is read as every read is: what was acknowledged before the call is in it.
         let first = self.read_page(context, &queue, &start, left).await?;
         let (parts, ready) = Ready::new(PARTS_WAITING_MAX);
-        let (shard, namespace) = (self.shard(context)?.clone(), context.namespace().into());
+        let shard = self.shard(context)?.clone();
+        let namespace = context.namespace().into();
         let send_budget = self.send_budget().clone();
         // Before the spawn: many readers can wait for their first turn, and each would hold a page.
         let first = match send_budget.try_acquire(context.namespace(), bytes(&first)) {
@@ -86,7 +87,8 @@ impl Service {
             Err(_) => First::At(first.from),
         };
         let reader = Reader { shard, namespace, queue, left, follow, send_budget, parts };
-        let (service, context) = (self.clone(), context.clone());
+        let service = self.clone();
+        let context = context.clone();
         self.0.streams.spawn(async move {
             let parts = reader.parts.clone();
             let shard = reader.shard.clone();

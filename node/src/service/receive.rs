@@ -116,7 +116,9 @@ impl Service {
         let shard = self.shard(context)?.clone();
         let command = check(context, attach.into())?;
         let room = self.0.admission.command_permit(context.owner(), cost(&command)).await?;
-        let (service, context, (reply, received)) = (self.clone(), context.clone(), oneshot::channel());
+        let service = self.clone();
+        let context = context.clone();
+        let (reply, received) = oneshot::channel();
         // A task, so that the session is cleaned up if the caller goes away, even during the attach.
         self.0.streams.spawn(async move {
             match service.propose_with::<Attach>(&context, command, room).await {
@@ -231,7 +233,8 @@ impl Call {
 
     /// The messages and their encoding, and its length.
     fn load(&self, leases: &[Lease]) -> Result<((Received, Bytes), usize), CommandError> {
-        let (now_ms, mut deliveries) = (self.shard.time.now_ms(), Vec::new());
+        let now_ms = self.shard.time.now_ms();
+        let mut deliveries = Vec::new();
         for lease in leases {
             let messages = read::lease_messages(&self.shard.state().read(), lease)?;
             deliveries.extend(messages.into_iter().map(|leased| Delivery {

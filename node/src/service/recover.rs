@@ -35,7 +35,8 @@ impl Service {
     pub async fn survivors(&self, context: &Context) -> Result<Vec<Survivor>, LeadError> {
         context.permit(Need::Admin)?;
         let replica = &self.shard(context)?.replica;
-        let (me, membership) = (replica.me(), replica.membership());
+        let me = replica.me();
+        let membership = replica.membership();
         // A majority that may not serve must not prevent a recovery.
         let directory = &self.0.directory;
         let is_superseded = directory.lacks_recovery(replica)
@@ -92,7 +93,8 @@ impl Service {
 /// Why a member is not to go on alone.
 fn unfit(chosen: &Survivor, all: &[Survivor]) -> Option<String> {
     let voters = all.iter().filter(|one| one.voter);
-    let (count, answering) = (voters.clone().count(), voters.filter(|one| one.tail.is_some()).count());
+    let count = voters.clone().count();
+    let answering = voters.filter(|one| one.tail.is_some()).count();
     if answering > count / 2 {
         return Some(format!(
             "cannot be used for recovery: {answering} of {count} voters are reachable, which is a majority"

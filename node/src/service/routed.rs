@@ -51,7 +51,8 @@ impl Service {
 
     /// Waits until every queue with space has its copy, so that a read after the confirmation finds it.
     pub(super) async fn await_fan_out(&self, context: &Context, fan_out: u64) -> Result<(), CommandError> {
-        let (shard, deadline) = (self.shard(context)?, tokio::time::Instant::now() + FAN_OUT_TIMEOUT);
+        let shard = self.shard(context)?;
+        let deadline = tokio::time::Instant::now() + FAN_OUT_TIMEOUT;
         // The only refusal is that the namespace is gone.
         while read::is_fanning_out(&shard.state().read(), context.namespace(), fan_out).unwrap_or(false) {
             if shard.check_leader().is_err() || self.is_stopping() || tokio::time::Instant::now() > deadline {

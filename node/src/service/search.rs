@@ -136,7 +136,9 @@ impl Service {
         mut shorten: impl FnMut(&mut Message),
     ) -> Result<Found, QueryError> {
         let count = bounded("count", count, COUNT_DEFAULT, PAGE_MAX)?;
-        let (mut messages, mut bytes, mut permit) = (Vec::new(), 0, Ok(None));
+        let mut messages = Vec::new();
+        let mut bytes = 0;
+        let mut permit = Ok(None);
         let collect = |peeked, mut message: Message| {
             shorten(&mut message);
             // A copy: a slice would keep its whole batch in memory.
@@ -160,7 +162,8 @@ impl Service {
             && (search.selector.from_position, search.selector.to_position) == (0, 0)
         {
             let position = status.message.position;
-            (search.selector.from_position, search.selector.to_position) = (position, position);
+            search.selector.from_position = position;
+            search.selector.to_position = position;
         }
         let next = match search.newest_first {
             true => self.scan_backwards(context, &search, collect).await?,
@@ -192,7 +195,8 @@ impl Service {
             if next == 0 {
                 return Ok(0);
             }
-            (from, page_size) = (next, PAGE_MAX);
+            from = next;
+            page_size = PAGE_MAX;
         }
         Ok(from)
     }
@@ -212,7 +216,8 @@ impl Service {
             self.query(context, [Need::To(Permission::Peek, Subject::Queue(&search.queue))], look).await?;
         let bounds = [search.selector.to_position, search.resume].into_iter().filter(|bound| *bound != 0);
         let mut last = bounds.fold(stat.last_position, u64::min);
-        let (first, mut window) = (search.selector.from_position.max(1), u64::from(PAGE_MAX));
+        let first = search.selector.from_position.max(1);
+        let mut window = u64::from(PAGE_MAX);
         for _ in 0..2 * PAGES_MAX {
             if last < first {
                 break;
@@ -230,7 +235,8 @@ impl Service {
                     return Ok(if before < first { 0 } else { before });
                 }
             }
-            (last, window) = (from - 1, window.saturating_mul(2));
+            last = from - 1;
+            window = window.saturating_mul(2);
         }
         Ok(if last < first { 0 } else { last })
     }

@@ -28,7 +28,8 @@ struct Inner {
 impl Sequence {
     /// Of a session that has stored everything up to `stored`.
     pub fn new(stored: u64) -> Self {
-        let (under_way, over) = (VecDeque::new(), None);
+        let under_way = VecDeque::new();
+        let over = None;
         Self(Mutex::new(Inner { stored, under_way, hoped: stored, refused: 0, over }))
     }
 

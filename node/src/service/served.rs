@@ -84,7 +84,8 @@ impl Service {
     }
 
     pub(super) fn all_served(&self) -> Vec<Arc<Served>> {
-        let (catalogue, all) = (self.0.directory.catalogue(), self.0.served.read());
+        let catalogue = self.0.directory.catalogue();
+        let all = self.0.served.read();
         all.values().filter(|served| is_listed(&catalogue, &served.shard)).cloned().collect()
     }
 

@@ -58,7 +58,9 @@ pub(super) fn split(mut ranges: Vec<Range>) -> Result<Vec<Vec<Range>>, Refusal> 
 }
 
 fn parts(ranges: Vec<Range>) -> Vec<Vec<Range>> {
-    let (mut parts, mut part, mut room) = (Vec::new(), Vec::new(), SETTLE_MESSAGES_MAX as u32);
+    let mut parts = Vec::new();
+    let mut part = Vec::new();
+    let mut room = SETTLE_MESSAGES_MAX as u32;
     for mut rest in ranges {
         loop {
             let count = rest.count.min(room);
@@ -96,7 +98,8 @@ pub(super) fn at_most(field: &'static str, found: usize, limit: usize) -> Result
 /// A range with the number of its reason.
 pub(super) fn with_number(range: Range, reasons: &mut Reasons) -> command::SettleRange {
     let Range { first_position, count, first_token, outcome, delay_ms, reason, report: _ } = range;
-    let (outcome, reason) = (outcome.into(), reasons.number(reason));
+    let outcome = outcome.into();
+    let reason = reasons.number(reason);
     command::SettleRange { first_position, count, first_token, outcome, delay_ms, reason }
 }
 
@@ -178,7 +181,8 @@ mod tests {
             outcome,
             ..range("")
         };
-        let (ack, release) = (Outcome::Ack, Outcome::Release);
+        let ack = Outcome::Ack;
+        let release = Outcome::Release;
         let parts = split(vec![of(1, 600, release), of(601, 513, ack), of(2000, 0, ack)]);
         let expected = vec![
             vec![of(601, 512, ack)],

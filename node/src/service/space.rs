@@ -17,7 +17,8 @@ impl Service {
             return Ok(()); // the proposal says who leads
         }
         let Some(served) = self.served(shard.id()) else { return Ok(()) };
-        let (log, state) = (shard.replica.log(), shard.replica.state());
+        let log = shard.replica.log();
+        let state = shard.replica.state();
         Ok(served.admission.check_space(&self.me()?.name, log.room().tighter(state.room()))?)
     }
 

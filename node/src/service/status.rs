@@ -33,8 +33,8 @@ impl Service {
         if id.is_empty() {
             return Err(Refusal::Invalid { field: "id", problem: "must not be empty".into() }.into());
         }
-        let (shard, deadline) =
-            (self.shard(context)?.clone(), Instant::now() + Duration::from_millis(wait_ms));
+        let shard = self.shard(context)?.clone();
+        let deadline = Instant::now() + Duration::from_millis(wait_ms);
         let watch = (wait_ms > 0)
             .then(|| shard.hub.watch_status(context.owner(), id).ok_or(Overload::Watches))
             .transpose()?;

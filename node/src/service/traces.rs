@@ -92,8 +92,9 @@ impl Tracer {
         for (nth, parent, outcome) in traced.messages {
             let position = position_of(nth, at);
             let outcome = if position == 0 { "refused" } else { outcome };
-            let (namespace, queue, took) =
-                (context.namespace().to_owned(), traced.queue.clone(), since.elapsed());
+            let namespace = context.namespace().to_owned();
+            let queue = traced.queue.clone();
+            let took = since.elapsed();
             collector.ended(Span { name: "store", parent, namespace, queue, position, took, outcome });
         }
     }
@@ -119,7 +120,8 @@ impl Tracer {
                 }
                 held.insert(lease, parent.clone());
             }
-            let (queue, outcome) = (queue.clone(), "delivered");
+            let queue = queue.clone();
+            let outcome = "delivered";
             collector.ended(Span { name: "deliver", parent, namespace, queue, position, took, outcome });
         }
     }
@@ -154,8 +156,9 @@ impl Tracer {
     pub(super) fn settled(&self, context: &Context, traced: Traced, since: Instant) {
         let Some(collector) = self.collector.as_ref().filter(|_| !traced.messages.is_empty()) else { return };
         for (position, parent, outcome) in traced.messages {
-            let (namespace, queue, took) =
-                (context.namespace().to_owned(), traced.queue.clone(), since.elapsed());
+            let namespace = context.namespace().to_owned();
+            let queue = traced.queue.clone();
+            let took = since.elapsed();
             collector.ended(Span { name: "settle", parent, namespace, queue, position, took, outcome });
         }
     }

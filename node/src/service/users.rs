@@ -271,7 +271,8 @@ impl Service {
         // A repeated revocation finds nothing left to revoke, and has to wait all the same.
         let is_repeated =
             matches!(done, Err(CommandError::Refused(Refusal::UnknownUser(_) | Refusal::UnknownToken(_))));
-        let (directory, first) = (&self.0.directory, self.shard(context)?);
+        let directory = &self.0.directory;
+        let first = self.shard(context)?;
         if revokes && (done.is_ok() || is_repeated && directory.is_revoking()) {
             Box::pin(directory.await_revoked(first)).await?;
         } else if done.is_ok() {

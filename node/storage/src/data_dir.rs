@@ -253,7 +253,8 @@ impl DataDir {
     /// name.
     pub(crate) fn remove_other_states(&self, shard: u32, generation: u64) -> Result<(), Error> {
         let kept = self.state_path(shard, generation);
-        let (plain, dotted) = (format!("{STATE}{shard}"), format!("{STATE}{shard}."));
+        let plain = format!("{STATE}{shard}");
+        let dotted = format!("{STATE}{shard}.");
         for name in names(&self.0.path)?.into_iter().filter(|n| *n == plain || n.starts_with(&dotted)) {
             let path = self.0.path.join(name);
             if path != kept {
@@ -277,7 +278,8 @@ impl DataDir {
         if !identity.voted {
             let marked = Identity { voted: true, ..identity.clone() };
             identity::save(&self.0.path, *sequence + 1, &marked)?;
-            (*sequence, *identity) = (*sequence + 1, marked);
+            *sequence = *sequence + 1;
+            *identity = marked;
         }
         Ok(())
     }

@@ -54,7 +54,8 @@ impl Environment {
             |what: &str| Error::corrupt(path.display().to_string(), format!("its {what} is missing"));
         let table =
             |name| env.open_database(&txn, Some(name)).map_err(failed)?.ok_or_else(|| missing("table"));
-        let (rows, meta): (Table, Table) = (table("rows")?, table("meta")?);
+        let rows: Table = table("rows")?;
+        let meta: Table = table("meta")?;
         let found = meta.get(&txn, owner::OWNER_KEY).map_err(failed)?;
         owner::check(&path, found.ok_or_else(|| missing("owner record"))?, identity)?;
         Ok(Self { txn, rows, meta, path, bytes })
@@ -183,7 +184,9 @@ impl LegacyNode {
             program: "1b0962f".into(),
         };
         let mut first = Some([frame::MAGIC, &frame::encode(frame::HEAD, &head.encode())].concat());
-        let (mut hash, mut after, mut ended) = (XxHash3_128::new(), vec![0], false);
+        let mut hash = XxHash3_128::new();
+        let mut after = vec![0];
+        let mut ended = false;
         Ok(std::iter::from_fn(move || {
             let bytes = match first.take() {
                 _ if ended => return None,
@@ -200,7 +203,9 @@ impl LegacyNode {
 
     /// The next rows after a key, which is moved on; `None` at the end.
     fn chunk(&self, after: &mut Vec<u8>) -> Result<Option<Vec<u8>>, Error> {
-        let (mut filling, mut verified, from) = (Filling::new(CHUNK_BYTES), None, after.clone());
+        let mut filling = Filling::new(CHUNK_BYTES);
+        let mut verified = None;
+        let from = after.clone();
         let range = (Bound::Excluded(&from[..]), Bound::Unbounded);
         for row in self.state.read(self.state.rows.range(&self.state.txn, &range))? {
             let (key, stored) = self.state.read(row)?;

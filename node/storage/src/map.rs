@@ -165,7 +165,9 @@ impl Map {
                 Error::corrupt(path.display().to_string(), format!("the table {name} is missing"))
             })
         };
-        let (rows, meta, in_log) = (table(ROWS)?, table(META)?, table(IN_LOG)?);
+        let rows = table(ROWS)?;
+        let meta = table(META)?;
+        let in_log = table(IN_LOG)?;
         match meta.get(&txn, owner::OWNER_KEY).map_err(failed)? {
             Some(row) => owner::check(path, row, identity)?,
             None => return Err(Error::corrupt(path.display().to_string(), "its owner record is missing")),
@@ -320,7 +322,8 @@ impl Map {
     /// How much room there is when what is owed is stored, of which `reserve_bytes` of the volume, or a tenth
     /// of the quota, are kept.
     pub fn room(&self, owed: Owed, reserve_bytes: u64) -> FreeSpace {
-        let (volume, used) = (*self.volume.lock(), self.used.load(Ordering::Relaxed));
+        let volume = *self.volume.lock();
+        let used = self.used.load(Ordering::Relaxed);
         // What was never written helps only where it can be written in place.
         let held =
             if volume.writes_in_place { self.preallocation.held_bytes() } else { self.claimed_bytes() };
@@ -350,7 +353,8 @@ impl Map {
         if planted(Bug::ShortWriteFatal) {
             return Ok(false);
         }
-        let (claimed, most) = (self.claimed_bytes(), self.env.info().map_size as u64);
+        let claimed = self.claimed_bytes();
+        let most = self.env.info().map_size as u64;
         match self.preallocation.take(claimed + 3 * bytes, most, || self.look().free_bytes) {
             Ok(taken) => {
                 let mut volume = self.volume.lock();

@@ -68,7 +68,8 @@ pub fn set_aside(root: &Path, shard: u32) -> Result<PathBuf, Error> {
 }
 
 fn rename(root: &Path, shard: u32, name: &str) -> Result<PathBuf, Error> {
-    let (from, to) = (path(root, shard), root.join(SHARDS).join(name));
+    let from = path(root, shard);
+    let to = root.join(SHARDS).join(name);
     let _lock = take_lock(&from)?;
     fs::rename(&from, &to).map_err(|e| Error::io("moving", &from, &e))?;
     sync_dir(&root.join(SHARDS))?;

@@ -145,7 +145,8 @@ mod tests {
 
     #[test]
     fn effective_space_limit_is_the_tighter_of_volume_and_quota() {
-        let (disk, quota) = (room(100, 90), FreeSpace { bound: Bound::Quota, ..room(50, 5) });
+        let disk = room(100, 90);
+        let quota = FreeSpace { bound: Bound::Quota, ..room(50, 5) };
         assert_eq!((disk.tighter(quota), quota.tighter(disk)), (disk, disk));
         let waiting = FreeSpace { waiting: true, ..quota };
         assert_eq!(disk.tighter(waiting), waiting);

@@ -37,7 +37,8 @@ fn used(path: &Path) -> Identity {
 fn used_state(path: &Path) -> std::path::PathBuf {
     used(path);
     runtime().block_on(async {
-        let (dir, runner) = (member(path), runner(false));
+        let dir = member(path);
+        let runner = runner(false);
         let log = open_log(&dir, false);
         let state = State::open(&dir, &log.shard(0).unwrap(), StateOptions::default(), &runner).unwrap();
         state.close().await.unwrap();
@@ -85,7 +86,8 @@ fn opening_the_log_records_that_the_node_may_have_voted() {
 #[test]
 fn corrupt_identity_file_is_repaired_from_its_copy_unless_both_are_corrupt() {
     let tmp = tempfile::tempdir().unwrap();
-    let (a, b) = (tmp.path().join("identity.a"), tmp.path().join("identity.b"));
+    let a = tmp.path().join("identity.a");
+    let b = tmp.path().join("identity.b");
     let whose = used(tmp.path());
     let good = fs::read(&a).unwrap();
     for (copy, cut) in [(&a, 0), (&a, 20), (&b, 60), (&b, good.len() - 1)] {
@@ -147,7 +149,8 @@ fn directory_with_a_log_but_no_identity_file_fails_to_open() {
 
 #[test]
 fn log_from_another_node_is_rejected() {
-    let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let one = tempfile::tempdir().unwrap();
+    let two = tempfile::tempdir().unwrap();
     used(one.path());
     let dir = DataDir::open(two.path()).unwrap();
     dir.create(Identity { node_id: 2, ..identity(2) }).unwrap();
@@ -225,7 +228,8 @@ fn log_reports_the_free_space_of_its_volume() {
         let quick: Arc<dyn DiskRunner> = Arc::new(Quick);
         let log = Log::open(&dir, LogOptions::default(), &quick).unwrap();
         assert_eq!(log.shard(0).unwrap().disk_free_bytes(), 47 << 30);
-        let (there, nowhere) = (runner(true).volume(tmp.path()), runner(true).volume(Path::new("/nowhere")));
+        let there = runner(true).volume(tmp.path());
+        let nowhere = runner(true).volume(Path::new("/nowhere"));
         assert!(there.free_bytes > 0 && there.free_bytes < there.total_bytes && !there.is_read_only);
         assert_eq!(nowhere, Volume::default());
     });
@@ -252,8 +256,10 @@ impl DiskRunner for Turning {
 #[test]
 fn health_check_fails_when_the_volume_becomes_read_only() {
     runtime().block_on(async {
-        let (tmp, turning) = (tempfile::tempdir().unwrap(), Arc::new(Turning::default()));
-        let (dir, disk) = (member(tmp.path()), turning.clone() as Arc<dyn DiskRunner>);
+        let tmp = tempfile::tempdir().unwrap();
+        let turning = Arc::new(Turning::default());
+        let dir = member(tmp.path());
+        let disk = turning.clone() as Arc<dyn DiskRunner>;
         let log = Log::open(&dir, LogOptions::default(), &disk).unwrap();
         let shard = log.shard(0).unwrap();
         let state = State::open(&dir, &shard, StateOptions::default(), &disk).unwrap();

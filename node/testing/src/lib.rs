@@ -165,7 +165,8 @@ impl TestCluster {
 impl Drop for TestCluster {
     fn drop(&mut self) {
         let Some(runtime) = self.runtime.take() else { return };
-        let ((ended, end), nodes) = (std::sync::mpsc::sync_channel(1), Arc::clone(&self.nodes));
+        let (ended, end) = std::sync::mpsc::sync_channel(1);
+        let nodes = Arc::clone(&self.nodes);
         runtime.spawn(async move {
             nodes.stop().await;
             drop(nodes);

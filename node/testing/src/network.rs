@@ -71,7 +71,8 @@ impl Network {
     /// Binds a free port for a node, and returns its address.
     pub(crate) async fn bind(self: &Arc<Self>, node: usize, service: Service) -> io::Result<String> {
         let mut listener = Tcp.listen("127.0.0.1:0".into()).await?;
-        let (addr, network) = (listener.local_addr()?.to_string(), Arc::downgrade(self));
+        let addr = listener.local_addr()?.to_string();
+        let network = Arc::downgrade(self);
         let _accepting = AbortOnDropHandle::new(tokio::spawn(async move {
             loop {
                 match (listener.accept().await, network.upgrade()) {
@@ -168,7 +169,8 @@ struct Host {
 
 impl Transport for Host {
     fn connect(&self, addr: String) -> BoxFuture<'static, io::Result<BoxedIo>> {
-        let (network, node) = (Arc::clone(&self.network), self.node);
+        let network = Arc::clone(&self.network);
+        let node = self.node;
         Box::pin(async move {
             let target = {
                 let inner = network.0.lock();

@@ -48,8 +48,9 @@ impl Nodes {
     /// Their data is in a new directory below `parent`.
     pub async fn start(count: usize, parts: Components, parent: PathBuf) -> io::Result<Self> {
         let data = tempfile::Builder::new().prefix("quorate-test-").tempdir_in(parent)?;
-        let (network, clock, mut configs) =
-            (Arc::<Network>::default(), Arc::<Movable>::default(), Vec::new());
+        let network = Arc::<Network>::default();
+        let clock = Arc::<Movable>::default();
+        let mut configs = Vec::new();
         for node in 0..count {
             let mut config = Config::new(Self::name(node), data.path().join(Self::name(node)));
             config.client_addr = network.bind(node, Service::Clients).await?;
@@ -76,7 +77,8 @@ impl Nodes {
     /// Whether there is a leader, and the other nodes know enough to elect another.
     fn has_formed(&self) -> bool {
         let is_voter = |node: &Node| {
-            let (shard, membership) = (node.shard(), node.shard().replica.membership());
+            let shard = node.shard();
+            let membership = node.shard().replica.membership();
             shard.leadership.borrow().leader.is_some()
                 && membership.committed
                 && membership.voters.iter().all(|voters| voters.len() >= self.configs.len().min(VOTERS_MIN))
@@ -92,7 +94,8 @@ impl Nodes {
 
     /// The index of a node.
     pub fn find(&self, name: &str) -> io::Result<usize> {
-        let (found, count) = (self.configs.iter().position(|it| it.name == name), self.configs.len());
+        let found = self.configs.iter().position(|it| it.name == name);
+        let count = self.configs.len();
         found.ok_or_else(|| {
             io::Error::other(format!("there is no node {name:?}; the nodes are n1 to n{count}"))
         })
@@ -122,7 +125,8 @@ impl Nodes {
 
     /// The replicas that lead their shards and reach a majority of the nodes, each with its node.
     pub fn leaders(&self) -> Vec<(usize, Shard)> {
-        let (running, count) = (self.running.lock(), self.configs.len());
+        let running = self.running.lock();
+        let count = self.configs.len();
         let is_heard = |node| !self.network.is_down(node) && 2 * self.network.reachable(node, count) > count;
         let heard = running.iter().enumerate().filter(|(node, _)| is_heard(*node));
         let replicas = heard.flat_map(|(node, running)| {
@@ -157,7 +161,8 @@ impl Nodes {
 
     /// Kills the leader, and restarts it once another node leads, if one can. Returns the killed node.
     pub async fn kill_leader(&self) -> io::Result<usize> {
-        let (node, count) = (self.await_leader().await?, self.configs.len());
+        let node = self.await_leader().await?;
+        let count = self.configs.len();
         self.kill(node);
         if 2 * self.network.reachable(node, count) > count {
             self.await_leader().await?;
@@ -209,7 +214,8 @@ impl Nodes {
     }
 
     async fn skip(&self, by: Duration) -> io::Result<()> {
-        let (producers, mut left) = (self.producers.endangered(by), by);
+        let producers = self.producers.endangered(by);
+        let mut left = by;
         // Each step is shorter than the longest time to live, which the sessions get until the last.
         let step_max = if producers.is_empty() { by } else { Duration::from_millis(PRODUCER_TTL_MS_MAX / 2) };
         loop {
@@ -244,7 +250,8 @@ impl Nodes {
         // A worker can extend its lease again before the tick.
         while !left.is_empty() {
             for (consumer, Lease { first_position, count, first_token, .. }) in left.iter().copied() {
-                let (outcome, delay_ms) = (Outcome::Extend.into(), LEASE_MS_MIN);
+                let outcome = Outcome::Extend.into();
+                let delay_ms = LEASE_MS_MIN;
                 let range = SettleRange { first_position, count, first_token, outcome, delay_ms, reason: 0 };
                 propose(&shard, Settle { consumer, ranges: vec![range], reasons: Vec::new() }.into()).await?;
             }

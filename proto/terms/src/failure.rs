@@ -6,7 +6,8 @@ const SEPARATOR: char = '\0';
 
 /// Joins a reason and a stack trace, which is cut to its limit.
 pub fn join(reason: &str, stack: &str) -> String {
-    let (reason, stack) = (reason.replace(SEPARATOR, " "), cut(stack, STACK_BYTES_MAX));
+    let reason = reason.replace(SEPARATOR, " ");
+    let stack = cut(stack, STACK_BYTES_MAX);
     if stack.is_empty() { reason } else { format!("{reason}{SEPARATOR}{stack}") }
 }
 
@@ -28,7 +29,8 @@ fn cut(text: &str, bytes: usize) -> &str {
 /// such as an order number. The error type before the first colon and HTTP status codes stay.
 pub fn kind_of(reason: &str) -> String {
     let start = reason.find(": ").filter(|end| !reason[..*end].contains(' ')).unwrap_or(0);
-    let (mut kind, mut rest) = (reason[..start].to_owned(), &reason[start..]);
+    let mut kind = reason[..start].to_owned();
+    let mut rest = &reason[start..];
     let is_word = |c: char| c.is_alphanumeric() || "-_@".contains(c);
     while let Some(first) = rest.chars().next() {
         let opens = "\"'`".contains(first) && !kind.ends_with(char::is_alphanumeric);

@@ -44,7 +44,8 @@ pub fn matches(pattern: &str, subject: &str) -> bool {
     if subject.is_empty() {
         return false; // no token at all
     }
-    let (mut pattern, mut subject) = (pattern.split('.'), subject.split('.'));
+    let mut pattern = pattern.split('.');
+    let mut subject = subject.split('.');
     loop {
         match (pattern.next(), subject.next()) {
             (Some(">"), Some(_)) | (None, None) => return true,
@@ -57,7 +58,8 @@ pub fn matches(pattern: &str, subject: &str) -> bool {
 
 /// Whether every subject that `other` matches also matches a pattern. Both are not empty.
 pub fn covers(pattern: &str, other: &str) -> bool {
-    let (mut pattern, mut other) = (pattern.split('.'), other.split('.'));
+    let mut pattern = pattern.split('.');
+    let mut other = other.split('.');
     loop {
         match (pattern.next(), other.next()) {
             (Some(">"), Some(_)) | (None, None) => return true,

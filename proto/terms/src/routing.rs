@@ -60,7 +60,8 @@ pub const STRATEGY_LABEL: &str = "x-dead-letter-strategy";
 /// Whether a queue with these labels drops a dead letter that matches no binding, as RabbitMQ does.
 /// That applies only to AMQP queues whose `x-dead-letter-strategy` is absent or `at-most-once`.
 pub fn is_at_most_once<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> bool {
-    let (mut is_amqp, mut keeps) = (false, false);
+    let mut is_amqp = false;
+    let mut keeps = false;
     for (name, value) in labels {
         is_amqp |= name == AMQP_DURABLE_LABEL;
         let name = name.strip_prefix(AMQP_POLICY_PREFIX).unwrap_or(name);

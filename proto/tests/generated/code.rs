@@ -104,7 +104,8 @@ fn unary(descriptors: &FileDescriptorSet) -> String {
         for service in file.service.iter().filter(|service| !is_deprecated(service)) {
             for method in service.method.iter().filter(|m| !m.client_streaming() && !m.server_streaming()) {
                 let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
-                let (request, answer) = (in_rust(method.input_type()), in_rust(method.output_type()));
+                let request = in_rust(method.input_type());
+                let answer = in_rust(method.output_type());
                 code += &format!(
                     "impl Unary for {request} {{ const PATH: &str = {path:?}; type Answer = {answer}; }}\n"
                 );

@@ -10,7 +10,8 @@ pub fn text(descriptors: &FileDescriptorSet) -> String {
         let package = file.package();
         for service in &file.service {
             for method in &service.method {
-                let (takes, gives) = (method.input_type(), method.output_type());
+                let takes = method.input_type();
+                let gives = method.output_type();
                 let stream = |is: bool| if is { "stream " } else { "" };
                 lines.push(format!(
                     "call {package}.{}/{} {}{takes} -> {}{gives}",

@@ -131,7 +131,8 @@ fn config(
         Some(verifier) => builder.with_client_cert_verifier(verifier),
         None => builder.with_no_client_auth(),
     };
-    let (chain, key) = (files::certificates(&identity.cert)?, files::key(&identity.key)?);
+    let chain = files::certificates(&identity.cert)?;
+    let key = files::key(&identity.key)?;
     let expires = names::expiry_of(&chain[0]).map_err(|problem| Error::of(&identity.cert, problem))?;
     let mut config = builder.with_single_cert(chain, key).map_err(failed)?;
     config.alpn_protocols = vec![protocol.to_vec()];

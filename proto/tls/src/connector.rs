@@ -52,7 +52,8 @@ impl Connector {
     pub fn to_members(identity: Identity, ca: PathBuf, cluster: String) -> Result<Self, Error> {
         let read = [identity.cert.clone(), identity.key.clone(), ca.clone()];
         let make = move || {
-            let (roots, algorithms) = (files::roots(&ca)?, provider().signature_verification_algorithms);
+            let roots = files::roots(&ca)?;
+            let algorithms = provider().signature_verification_algorithms;
             let verifier = ToMembers { cluster: cluster.clone(), roots, algorithms };
             config(Arc::new(verifier), Some(&identity))
         };

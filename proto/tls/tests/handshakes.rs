@@ -72,7 +72,8 @@ async fn user_at(acceptor: &Acceptor, connector: &Connector) -> Result<Option<St
 #[tokio::test]
 async fn members_accept_only_peers_from_their_own_cluster() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (own, other) = (Authority::new(dir.path(), "own"), Authority::new(dir.path(), "other"));
+    let own = Authority::new(dir.path(), "own");
+    let other = Authority::new(dir.path(), "other");
     let member = |authority: &Authority, name: &str, cluster: &str, until: i32| {
         authority.issue(name, Some(names::of_node(cluster, name)), until)
     };
@@ -100,7 +101,8 @@ async fn members_accept_only_peers_from_their_own_cluster() {
 #[tokio::test]
 async fn client_handshake_fails_unless_every_required_certificate_is_valid() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (own, other) = (Authority::new(dir.path(), "own"), Authority::new(dir.path(), "other"));
+    let own = Authority::new(dir.path(), "own");
+    let other = Authority::new(dir.path(), "other");
     let server = own.issue("server", None, 2999);
     let open = Acceptor::for_clients(server.clone(), None, SHOP.into(), HTTP_2).expect("files");
     let closed = Acceptor::for_clients(server, Some(own.0.clone()), SHOP.into(), HTTP_2).expect("files");

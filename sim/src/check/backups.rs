@@ -28,7 +28,8 @@ pub(super) fn check(
     report: &mut Report,
 ) {
     for head in &backup.sections {
-        let (shard, index) = (head.shard, head.last.index);
+        let shard = head.shard;
+        let index = head.last.index;
         let log = logs.get(&shard);
         let entry = log.and_then(|log| log.get(index));
         if entry.is_none_or(|entry| entry.digest.is_some_and(|(known, _)| known != head.digest)) {

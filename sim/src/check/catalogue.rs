@@ -87,7 +87,8 @@ impl Invariants {
 
     fn look_at_node(&mut self, id: usize, node: &NodeHost, now: Duration) -> Outcome {
         let Some(service) = node.service() else { return Ok(()) };
-        let (directory, catalogue) = (service.directory(), service.directory().catalogue());
+        let directory = service.directory();
+        let catalogue = service.directory().catalogue();
         let all = directory.replicas();
         let key = |shard: &Shard| ((shard.id(), shard.replica.me().cluster_id), shard.replica.node_id());
         let replicas: BTreeSet<_> = all.iter().map(key).collect();
@@ -102,7 +103,8 @@ impl Invariants {
         self.deleted.extend(life.replicas.difference(&replicas).map(|(group, id)| (now, *group, *id)));
         life.replicas = replicas;
         if directory.is_caught_up() {
-            let (owed, name) = (std::mem::take(&mut life.owed), node.name());
+            let owed = std::mem::take(&mut life.owed);
+            let name = node.name();
             let counts = |it: &&Shard| {
                 catalogue
                     .layout
@@ -120,15 +122,16 @@ impl Invariants {
 
     /// Copies equal the catalogue at their revision and never go back, and no shard is founded twice.
     fn look_at_copy(&mut self, shard: &Shard) -> Outcome {
-        let (id, state) = (shard.id(), shard.state().read());
+        let id = shard.id();
+        let state = shard.state().read();
         let seen = self.groups.entry((id, shard.replica.me().cluster_id)).or_default();
-        let (index, progress) =
-            (state.applied().last.map_or(0, |it| it.index), read::catalogue_progress(&state));
+        let index = state.applied().last.map_or(0, |it| it.index);
+        let progress = read::catalogue_progress(&state);
         // A damaged row is the storage's to report.
         let Ok(progress) = progress else { return Ok(()) };
         seen.applied = seen.applied.max(index);
-        let (now, before) =
-            ((progress.begun, progress.steps), seen.copies.range(..=index).next_back().map(|it| *it.1));
+        let now = (progress.begun, progress.steps);
+        let before = seen.copies.range(..=index).next_back().map(|it| *it.1);
         if before == Some(now) {
             return Ok(());
         }
@@ -154,7 +157,8 @@ impl Invariants {
 
     /// No member id is reused, and a move never leaves fewer voters.
     fn look_at_members(&mut self, shard: &Shard) -> Outcome {
-        let (id, membership) = (shard.id(), shard.replica.membership());
+        let id = shard.id();
+        let membership = shard.replica.membership();
         let seen = self.groups.entry((id, shard.replica.me().cluster_id)).or_default();
         seen.members = std::mem::take(&mut seen.members).max(shard.replica.applied_membership());
         if !membership.committed || membership.is_joint() || membership.index() <= seen.voters.0 {
@@ -167,7 +171,8 @@ impl Invariants {
                 return Err(format!("member id {} of shard {id} was used twice", member.id));
             }
         }
-        let (before, now) = (seen.voters.1, membership.target().len());
+        let before = seen.voters.1;
+        let now = membership.target().len();
         seen.voters = (membership.index(), now);
         if now < before.min(3) && !self.may_shrink {
             Err(format!("shard {id} went from {before} voters to {now}"))

@@ -29,7 +29,8 @@ pub(super) fn check(
     at: Duration,
     report: &mut Report,
 ) -> u64 {
-    let (mut arrived, mut rows) = (Vec::new(), 0);
+    let mut arrived = Vec::new();
+    let mut rows = 0;
     for &Hosted { node, ref shard, .. } in replicas {
         let state = shard.state().read();
         let applied = state.applied().last.map(|id| id.index);
@@ -45,7 +46,8 @@ pub(super) fn check(
 fn together(arrived: &[Arrived], at: Duration, report: &mut Report) {
     let Some(furthest) = arrived.iter().max_by_key(|node| node.applied) else { return };
     for node in arrived {
-        let (name, of) = (node.node + 1, furthest.node + 1);
+        let name = node.node + 1;
+        let of = furthest.node + 1;
         if node.applied != furthest.applied {
             let what = format!("n{name} has applied {:?}, n{of} {:?}", node.applied, furthest.applied);
             report.liveness("P8", CHECK, at, what);
@@ -64,7 +66,8 @@ fn same_rows(
     at: Duration,
     report: &mut Report,
 ) -> u64 {
-    let (mut from, mut rows) = (vec![0u8], 0);
+    let mut from = vec![0u8];
+    let mut rows = 0;
     let mut expected = reference.rows();
     loop {
         let row = match state.first(&from, &[u8::MAX]) {

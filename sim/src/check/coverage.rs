@@ -87,7 +87,8 @@ pub(super) fn by_check(past: &Past<'_>) -> Counts {
     let mut counts = Counts::new();
     for queue in past.queues() {
         let mut add = |name: &str, count: usize| *counts.entry(name.to_owned()).or_default() += count as u64;
-        let (sends, deliveries) = (queue.sends.len(), queue.deliveries.len());
+        let sends = queue.sends.len();
+        let deliveries = queue.deliveries.len();
         add("B1", deliveries);
         add("B2", if queue.drained().is_some() { sends } else { 0 });
         add("B3", sends);

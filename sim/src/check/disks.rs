@@ -108,7 +108,8 @@ impl Disks {
         report: &mut Report,
     ) {
         let Hosted { host, shard, .. } = leader;
-        let (log, state) = (shard.replica.log(), shard.state());
+        let log = shard.replica.log();
+        let state = shard.state();
         let bound = host.raft().log_bytes_max;
         let purged = log.purged().map(|id| id.index);
         let stands = std::mem::replace(&mut self.purged, purged) == purged;
@@ -159,7 +160,8 @@ mod tests {
 
     #[test]
     fn deadline_for_reacting_to_a_disk_fault_resets_on_recovery_or_a_new_term() {
-        let (s, lead) = (Duration::from_secs, Lead { node: 0, term: 1, life: 1 });
+        let s = Duration::from_secs;
+        let lead = Lead { node: 0, term: 1, life: 1 };
         let mut since = Since::default();
         let mut look = |is_so, term, at| since.lasts(is_so, Lead { term, ..lead }, s(at));
         assert_eq!([look(true, 1, 1), look(true, 1, 3), look(true, 1, 4)], [s(0), s(2), s(3)]);

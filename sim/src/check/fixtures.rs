@@ -77,7 +77,8 @@ impl Story {
     }
 
     pub(super) fn send(&mut self, actor: u32, body: u64) -> OpId {
-        let (session, queue) = (format!("s{actor}"), self.queue.into());
+        let session = format!("s{actor}");
+        let queue = self.queue.into();
         self.invoke(actor, Call::Publish { session, queue, body, bytes: BYTES })
     }
 

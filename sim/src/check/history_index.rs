@@ -245,9 +245,12 @@ impl<'a> Past<'a> {
     fn transacted(&self, op: &Op<'a>, queues: &mut BTreeMap<&'a str, QueuePast<'a>>) {
         let Some(transaction) = transaction(op) else { return };
         let Transaction { returned, at, fate, .. } = transaction;
-        let (op_id, invoked) = (op.id, op.invoked);
+        let op_id = op.id;
+        let invoked = op.invoked;
         for Acked { queue, position, token } in transaction.acks {
-            let (position, token, how) = (*position, *token, How::Ack);
+            let position = *position;
+            let token = *token;
+            let how = How::Ack;
             let settle = Settle { op: op_id, position, token, how, invoked, returned, at, fate };
             named(queues, queue).settles.push(settle);
         }
@@ -256,7 +259,9 @@ impl<'a> Past<'a> {
                 Some(Answer::Transacted { positions, .. }) => positions.get(nth).copied(),
                 _ => None,
             };
-            let (who, body, bytes) = (op.who, *body, *bytes);
+            let who = op.who;
+            let body = *body;
+            let bytes = *bytes;
             // Each is a session of its own: transactions are not in the order of anything.
             let session = "";
             named(queues, queue).sends.push(Send {
@@ -297,7 +302,8 @@ impl QueuePast<'_> {
 
 fn named<'q, 'a>(queues: &'q mut BTreeMap<&'a str, QueuePast<'a>>, name: &'a str) -> &'q mut QueuePast<'a> {
     let queue = queues.entry(name).or_default();
-    (queue.name, queue.keyed) = (name, is_keyed(name));
+    queue.name = name;
+    queue.keyed = is_keyed(name);
     queue
 }
 

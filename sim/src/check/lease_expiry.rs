@@ -19,7 +19,8 @@ const SLACK: Duration = Duration::from_millis(300);
 
 /// Looks at each first handing out of a lease. Returns at how many.
 pub(super) fn check(past: &Past<'_>, log: &CommittedLog, facts: &Facts, report: &mut Report) -> u64 {
-    let (mut seen, mut judged) = (BTreeSet::new(), 0);
+    let mut seen = BTreeSet::new();
+    let mut judged = 0;
     for delivery in &past.deliveries {
         // One that comes again may have been extended.
         if !seen.insert((delivery.queue, delivery.token)) {

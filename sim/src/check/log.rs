@@ -114,7 +114,8 @@ impl CommittedLog {
         digest: Option<([u8; 16], Node)>,
         report: &mut Report,
     ) {
-        let (entry, index) = (&mut self.entries[place], applied.index);
+        let entry = &mut self.entries[place];
+        let index = applied.index;
         if (entry.term, entry.bytes.as_deref()) != (applied.term, applied.entry) {
             let lengths = [entry.bytes.as_deref(), applied.entry].map(|bytes| bytes.map(<[u8]>::len));
             let what = format!(
@@ -126,7 +127,8 @@ impl CommittedLog {
         }
         match (entry.digest, digest) {
             (Some((expected, by)), Some((given, _))) if given != expected => {
-                let (given, expected) = (hex(&given), hex(&expected));
+                let given = hex(&given);
+                let expected = hex(&expected);
                 let what = format!("after {index} {node} has the digest {given}, and {by} had {expected}");
                 report.safety("P10", STATE, at, what);
             }

@@ -290,7 +290,8 @@ impl Facts {
                 Err(refusal) => Err(reason(refusal)),
             };
             let Some((number, length)) = body(&bytes) else { continue };
-            let (queue, session) = (command.queue.clone(), session.clone());
+            let queue = command.queue.clone();
+            let session = session.clone();
             let published = Published { index, queue, session, bytes: length, outcome };
             self.publishes.entry(number).or_default().push(published);
         }
@@ -314,7 +315,8 @@ impl Facts {
         };
         for range in &command.ranges {
             for at in 0..u64::from(range.count) {
-                let (position, token) = (range.first_position + at, range.first_token + at);
+                let position = range.first_position + at;
+                let token = range.first_token + at;
                 let refusal = match (outcome, refusals.get(&position)) {
                     (Err(refusal), _) => Some(Some(reason(refusal))),
                     (Ok(_), None) => Some(None),
@@ -333,7 +335,8 @@ impl Facts {
             let Some(name) = self.queues.get(&lease.queue) else { continue };
             let queue =
                 naive.queues.get(&path(&self.namespace, name)).filter(|queue| queue.id == lease.queue);
-            let (position, attempt) = (lease.first_position, lease.attempt);
+            let position = lease.first_position;
+            let attempt = lease.attempt;
             let message = queue.and_then(|queue| queue.find(position));
             let body = message.and_then(|message| body(&message.bytes)).map(|(number, _)| number);
             let lasts_ms = lease.deadline_ms.saturating_sub(naive.now_ms);

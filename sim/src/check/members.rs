@@ -52,7 +52,8 @@ mod tests {
     #[test]
     fn detects_a_reused_member_id() {
         let found = |seen: &[(u64, u8)]| {
-            let (mut ids, mut report) = (Ids::default(), Report::default());
+            let mut ids = Ids::default();
+            let mut report = Report::default();
             seen.iter()
                 .for_each(|(id, directory)| ids.see(*id, [*directory; 16], Duration::ZERO, &mut report));
             report.found()

@@ -23,7 +23,8 @@ struct Users {
 
 /// Looks at every command of the log. Returns how many were some user's.
 pub(super) fn check(log: &CommittedLog, report: &mut Report) -> u64 {
-    let (mut users, mut judged) = (Users::default(), 0);
+    let mut users = Users::default();
+    let mut judged = 0;
     if log.first() > 1 {
         return 0; // what came before is not known
     }

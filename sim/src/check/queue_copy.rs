@@ -66,7 +66,8 @@ mod tests {
     }
 
     fn found(copies: &[&'static str]) -> u64 {
-        let (done, mut report) = (Ok(Reply::Transacted(Transacted::default())), Report::default());
+        let done = Ok(Reply::Transacted(Transacted::default()));
+        let mut report = Report::default();
         let mut copied = Copied::default();
         ["1", "2", "3"].iter().for_each(|body| copied.add(&published(COPIED, body), &done));
         copies.iter().for_each(|body| copied.add(&published(COPIES, body), &done));

@@ -68,7 +68,8 @@ impl Replay {
             if let Some((given, by)) = entry.digest
                 && given != digest
             {
-                let (given, digest) = (hex(&given), hex(&digest));
+                let given = hex(&given);
+                let digest = hex(&digest);
                 let what = format!("after {index} {by} has the digest {given}, a replay of the log {digest}");
                 report.safety("P10", REFERENCE, entry.at, what);
             }
@@ -209,7 +210,8 @@ mod tests {
 
     #[test]
     fn accepts_states_that_match_the_log() {
-        let (mut written, mut replay) = (written(), Replay::default());
+        let mut written = written();
+        let mut replay = Replay::default();
         assert_eq!(found(&mut written, &mut replay), Vec::<&str>::new());
         assert!(replay.is_complete(&written.log) && *replay.store() == written.store);
         assert_eq!((replay.entries, replay.scans, replay.facts["default"].listings.len()), (2, 1, 2));
@@ -217,7 +219,8 @@ mod tests {
 
     #[test]
     fn detects_a_node_state_that_differs_from_replaying_the_log() {
-        let (mut written, mut replay) = (written(), Replay::default());
+        let mut written = written();
+        let mut replay = Replay::default();
         let entry = quorate_machine::command::Batch::new(1, vec![create("r").into()]).encode();
         written.apply(Duration::from_millis(3), 3, Some(&entry), [9; 16]);
         assert_eq!(found(&mut written, &mut replay), [REFERENCE]);
@@ -225,7 +228,8 @@ mod tests {
 
     #[test]
     fn detects_a_state_machine_that_differs_from_the_model() {
-        let (mut written, mut replay) = (written(), Replay::default());
+        let mut written = written();
+        let mut replay = Replay::default();
         found(&mut written, &mut replay);
         // The machine has forgotten a queue that the model knows.
         replay.store = MemoryStore::new();
@@ -237,7 +241,8 @@ mod tests {
 
     #[test]
     fn detects_an_invalid_state_and_an_unreadable_entry() {
-        let (mut written, mut replay) = (written(), Replay::default());
+        let mut written = written();
+        let mut replay = Replay::default();
         found(&mut written, &mut replay);
         let rows = replay.store.rows().skip(1).map(|(key, value)| (key.to_vec(), value.clone()));
         replay.store = rows.collect();

@@ -83,7 +83,8 @@ mod tests {
 
     #[test]
     fn detects_a_schedule_firing_twice_for_one_due_time() {
-        let (done, mut report) = (Ok(Reply::Transacted(Transacted::default())), Report::default());
+        let done = Ok(Reply::Transacted(Transacted::default()));
+        let mut report = Report::default();
         let mut scheduled = Scheduled::default();
         scheduled.add(1, &published(1000), &done);
         scheduled.add(2, &published(2000), &done);

@@ -70,7 +70,8 @@ impl Watch {
             if self.ticks.is_multiple_of(MARKS_EVERY)
                 && let Ok(status) = shard.replica.status()
             {
-                let (applied, committed) = (status.applied, status.committed);
+                let applied = status.applied;
+                let committed = status.committed;
                 ordered(node, Marks { applied, committed, last: status.last }, at, report);
             }
         }
@@ -158,7 +159,8 @@ impl Watch {
 
 fn seen(shard: &Shard) -> Seen {
     let leadership = shard.leadership.borrow().clone();
-    let (log, state) = (shard.replica.log(), shard.state());
+    let log = shard.replica.log();
+    let state = shard.state();
     let index = |id: Option<quorate_storage::log::LogId>| id.map(|id| id.index);
     Seen {
         term: leadership.term,
@@ -185,12 +187,15 @@ mod tests {
     const AT: Duration = Duration::from_secs(1);
 
     fn good() -> Seen {
-        let (purged, flushed, applied) = (Some(3), Some(5), Some(9));
+        let purged = Some(3);
+        let flushed = Some(5);
+        let applied = Some(9);
         Seen { term: 4, leader: Some(2), purged, flushed, applied, durable_vote: 4 }
     }
 
     fn found(act: impl FnOnce(&mut Watch, &mut Report)) -> Vec<&'static str> {
-        let (mut watch, mut report) = (Watch::default(), Report::default());
+        let mut watch = Watch::default();
+        let mut report = Report::default();
         watch.in_life(0, 1);
         watch.look(0, good(), AT, &mut report);
         act(&mut watch, &mut report);

@@ -66,7 +66,8 @@ fn twice(seed: u64, seconds: u64) -> Result<Same, Differs> {
     // The disks' place is part of what nodes say, so each run has it at the same place, below a root of its
     // own.
     let task = |name: &str| Task { seed, seconds, scratch: scratch.path().join(name), ..Task::default() };
-    let (mut one, mut other) = (task("a").start_traced()?, task("b").start_traced()?);
+    let mut one = task("a").start_traced()?;
+    let mut other = task("b").start_traced()?;
     let places = [scratch.path().join("a"), scratch.path().join("b")];
     let compared = compare(&mut one, &mut other, &places);
     if compared.is_err() {
@@ -127,7 +128,8 @@ fn fill(from: &mut impl Read, into: &mut Vec<u8>, place: &std::path::Path) -> st
 
 fn first_difference(before: usize, one: &[u8], other: &[u8]) -> Differs {
     let lines = |bytes: &[u8]| String::from_utf8_lossy(bytes).lines().map(str::to_owned).collect::<Vec<_>>();
-    let (one, other) = (lines(one), lines(other));
+    let one = lines(one);
+    let other = lines(other);
     let at = one.iter().zip(&other).take_while(|(a, b)| a == b).count();
     let line = |lines: &[String]| lines.get(at).cloned().unwrap_or_else(|| "(the end)".into());
     Differs::At { line: before + at + 1, one: line(&one), other: line(&other) }
@@ -142,7 +144,8 @@ mod tests {
     fn disk_path_in_output_is_masked_even_when_split_across_reads() {
         let text = b"at /a/b/x and /a/b/y, not /a/c".as_slice();
         for size in 1..text.len() {
-            let (mut into, mut from) = (Vec::new(), text);
+            let mut into = Vec::new();
+            let mut from = text;
             while !from.is_empty() {
                 let (part, rest) = from.split_at(size.min(from.len()));
                 fill(&mut &*part, &mut into, std::path::Path::new("/a/b")).expect("it is in memory");

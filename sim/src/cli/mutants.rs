@@ -57,7 +57,8 @@ impl Recipe {
         include_str!("../../mutants.txt").lines().find_map(|line| {
             let mut words = line.split_whitespace();
             words.next().filter(|name| *name == bug.name())?;
-            let (checks, seconds) = (words.next()?.split(',').collect(), words.next()?.parse().ok()?);
+            let checks = words.next()?.split(',').collect();
+            let seconds = words.next()?.parse().ok()?;
             Some(Self { checks, seconds, profile: words.fold("plain".into(), |all, word| all + " " + word) })
         })
     }
@@ -66,7 +67,8 @@ impl Recipe {
         let random = || Self { checks: Vec::new(), seconds: 30, profile: String::new() };
         let mut recipe = Self::recorded(bug).unwrap_or_else(random);
         if let Some(profile) = &args.profile {
-            (recipe.checks, recipe.profile) = (Vec::new(), profile.text.clone());
+            recipe.checks = Vec::new();
+            recipe.profile = profile.text.clone();
         }
         Self { seconds: args.seconds.unwrap_or(recipe.seconds), ..recipe }
     }
@@ -124,9 +126,11 @@ pub(super) fn run(args: Args) -> ExitCode {
 }
 
 fn hunt(args: &Args, bug: Bug) -> std::io::Result<Row> {
-    let (scratch, recipe) = (crate::scratch()?, Recipe::of(bug, args));
+    let scratch = crate::scratch()?;
+    let recipe = Recipe::of(bug, args);
     let jobs = args.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, Into::into));
-    let (mut row, mut failed) = (Row::default(), None);
+    let mut row = Row::default();
+    let mut failed = None;
     let tasks = args.seeds.clone().map(|seed| recipe.task(seed, Some(bug), scratch.path()));
     process::all(tasks, jobs, |concluded| {
         let summary = concluded.summary;

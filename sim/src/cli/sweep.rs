@@ -89,7 +89,8 @@ pub(super) fn run(args: Args) -> ExitCode {
     };
     let twice = |seed| if seed % TWICE == 0 { vec![seed, seed] } else { vec![seed] };
     let tasks = args.seeds.clone().flat_map(twice).enumerate().map(task);
-    let (started, mut totals) = (real_now(), Totals::default());
+    let started = real_now();
+    let mut totals = Totals::default();
     let mut first_runs = Counts::new();
     let mut worst = Verdict::Clean;
     let ended = process::all(tasks, jobs, |concluded| {

@@ -25,7 +25,8 @@ pub(crate) struct Bytes {
 
 impl Bytes {
     pub(super) fn put(&mut self, offset: u64, bytes: &[u8]) {
-        let (from, to) = (offset as usize, offset as usize + bytes.len());
+        let from = offset as usize;
+        let to = offset as usize + bytes.len();
         if self.bytes.len() < to {
             self.bytes.resize(to, 0);
         }
@@ -99,7 +100,9 @@ mod tests {
         content.pending.push(Change::Put(0, vec![1; 4 * SECTOR]));
         content.settle();
         content.pending.push(Change::Put(0, vec![2; 4 * SECTOR]));
-        let (mut mixed, mut old, mut new) = (0, 0, 0);
+        let mut mixed = 0;
+        let mut old = 0;
+        let mut new = 0;
         for seed in 0..100 {
             let file = content.torn(&mut Rng::new(seed, "torn"));
             let sectors: Vec<u8> = file.bytes.chunks(SECTOR).map(|s| s[0]).collect();

@@ -41,7 +41,8 @@ impl Walk<'_> {
             if name == "lock.mdb" || name == "LOCK" {
                 continue;
             }
-            let (live, path) = (live.join(&name), below.join(&name));
+            let live = live.join(&name);
+            let path = below.join(&name);
             let is_dir = self.medium.names.contains_key(&inode) || live.is_dir() && ino(&live) == Some(inode);
             if is_dir {
                 self.image.dirs.push(path.clone());

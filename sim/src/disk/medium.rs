@@ -168,7 +168,8 @@ impl Medium {
     fn renumber(&mut self, now: Option<&OsString>, inode: Inode) {
         let number = Inode::MAX - self.formers;
         self.formers += 1;
-        let (file, names) = (self.files.remove(&inode), self.names.remove(&inode));
+        let file = self.files.remove(&inode);
+        let names = self.names.remove(&inode);
         for (_, one) in self.names.values_mut().flatten().filter(|(name, _)| Some(*name) != now) {
             if *one == inode {
                 *one = number;
@@ -290,7 +291,8 @@ impl Medium {
         }
         self.trouble.misdirect_writes -= 1;
         self.work.lies += 1;
-        let (from, to) = (&lost[0], elsewhere[self.rng.below(elsewhere.len() as u64) as usize].clone());
+        let from = &lost[0];
+        let to = elsewhere[self.rng.below(elsewhere.len() as u64) as usize].clone();
         let len = from.len().min(to.len());
         changes.push(Change::Put(to.start as u64, bytes[from.start..from.start + len].to_vec()));
         changes

@@ -57,7 +57,8 @@ impl Story {
 
     /// With what was synced, and what was written through, at the time it reached the medium.
     fn durable(&self) -> Vec<u8> {
-        let (mut file, mut from) = (Vec::new(), 0);
+        let mut file = Vec::new();
+        let mut from = 0;
         for (i, step) in self.steps.iter().enumerate() {
             match step {
                 Step::Put { at, bytes, through: true } => put(&mut file, *at, bytes),
@@ -143,7 +144,8 @@ impl Bench {
     }
 
     fn put(&mut self, chosen: usize) -> io::Result<()> {
-        let (at, sectors) = (self.rng.below(12) as usize * SECTOR, self.rng.between(1, 4) as usize);
+        let at = self.rng.below(12) as usize * SECTOR;
+        let sectors = self.rng.between(1, 4) as usize;
         let mut bytes = vec![0; sectors * SECTOR];
         self.rng.fill(&mut bytes);
         let through = self.rng.percent(30);
@@ -152,7 +154,8 @@ impl Bench {
             0 => file.seek(SeekFrom::Start(at as u64)).and_then(|_| file.write_all(&bytes)),
             _ => file.write_all_at(&bytes, at as u64),
         };
-        let (story, step) = (&mut self.stories[chosen], Step::Put { at, bytes, through });
+        let story = &mut self.stories[chosen];
+        let step = Step::Put { at, bytes, through };
         match written {
             Ok(()) => story.steps.push(step),
             Err(_) => story.torn = Some(step),
@@ -168,7 +171,8 @@ impl Bench {
             names.sort();
             names
         };
-        let (now, synced) = (names(&|s| Some(s.name.clone())), names(&|s| s.synced_name.clone()));
+        let now = names(&|s| Some(s.name.clone()));
+        let synced = names(&|s| s.synced_name.clone());
         let found: Vec<String> = files.keys().map(|p| p.display().to_string()).collect();
         let fits = match loss {
             Loss::Nothing => found == now,
@@ -244,7 +248,8 @@ pub fn against_naive(seed: u64, dir: &Path) -> Result<u64, String> {
     for _ in 0..rng.between(1, 120) {
         acts += 1;
         // An operation that fails is not in the story. One after which the power failed is.
-        let (done, lost) = (bench.act(), medium.borrow().lost().is_some());
+        let done = bench.act();
+        let lost = medium.borrow().lost().is_some();
         if let (Err(e), false) = (&done, lost) {
             return Err(format!("seed {seed}: {e}"));
         }

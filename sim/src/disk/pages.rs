@@ -42,8 +42,10 @@ fn nodes(page: &[u8]) -> impl Iterator<Item = (Node, u64)> + '_ {
     let count = u16_at(page, 12).map_or(0, |lower| (lower as usize).saturating_sub(HEADER) / 2);
     (0..count).filter_map(move |i| {
         let at = u16_at(page, HEADER + 2 * i)? as usize;
-        let (low, high) = (u16_at(page, at)?, u16_at(page, at + 2)?);
-        let (flags, key_len) = (u16_at(page, at + 4)?, u16_at(page, at + 6)? as usize);
+        let low = u16_at(page, at)?;
+        let high = u16_at(page, at + 2)?;
+        let flags = u16_at(page, at + 4)?;
+        let key_len = u16_at(page, at + 6)? as usize;
         let len = low as usize | (high as usize) << 16;
         let from = at + 8 + key_len;
         let to = if flags & BIG != 0 { from + 8 } else { from + len };

@@ -95,7 +95,9 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         return Err("a failed backup changed the folder".into());
     }
     *folder.is_down.lock() = false;
-    let (published, settled, goal) = (stage.books.published.get(), stage.books.settled.get(), stored() + 2);
+    let published = stage.books.published.get();
+    let settled = stage.books.settled.get();
+    let goal = stored() + 2;
     stage.until("two more backups", |_| stored() >= goal)?;
     stage.wait(ms(100))?;
     let files = folder.files.lock().clone();

@@ -50,9 +50,11 @@ fn producer_after_silence(stage: &mut Stage) -> Outcome {
     });
     for _ in NODES {
         stage.heal()?;
-        let (old, before) = (stage.leader()?, receipts.get());
+        let old = stage.leader()?;
+        let before = receipts.get();
         stage.until("receipts", |_| receipts.get() > before + 2)?;
-        let (began, before) = (stage.world.elapsed(), receipts.get());
+        let began = stage.world.elapsed();
+        let before = receipts.get();
         stage.kept_down.insert(old);
         stage.world.crash(old, Loss::Unsynced);
         // One may have been on its way.
@@ -67,11 +69,13 @@ fn producer_after_silence(stage: &mut Stage) -> Outcome {
 /// Removes the leader. Returns the time until the next leader, and until the next receipt.
 fn replace(stage: &mut Stage, remove: impl Fn(&mut Stage, usize)) -> Outcome<(Duration, Duration)> {
     stage.heal()?;
-    let (old, began) = (stage.leader()?, stage.world.elapsed());
+    let old = stage.leader()?;
+    let began = stage.world.elapsed();
     stage.kept_down.insert(old);
     remove(stage, old);
     stage.until("another leader", |stage| leader(&stage.world).is_some_and(|new| new != old))?;
-    let (election, published) = (stage.world.elapsed() - began, stage.books.published.get());
+    let election = stage.world.elapsed() - began;
+    let published = stage.books.published.get();
     stage.until("a receipt", |stage| stage.books.published.get() > published)?;
     stage.kept_down.clear();
     Ok((election, stage.world.elapsed() - began))

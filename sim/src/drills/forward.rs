@@ -5,7 +5,8 @@ use super::harness::{LOAD, NODES, Outcome, Stage};
 use crate::disk::Loss;
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
-    let (client, gateway) = (NODES.len() + LOAD, stage.any_node());
+    let client = NODES.len() + LOAD;
+    let gateway = stage.any_node();
     let others = [1, 2].map(|step| (gateway + step) % NODES.len());
     for node in others {
         let world = &mut stage.world;

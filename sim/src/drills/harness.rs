@@ -114,11 +114,13 @@ impl Stage {
         let first = Versions { reads_to: shape.format, writes: shape.format, ..Versions::OWN };
         world.nodes[NODES].iter().for_each(|node| node.install(first));
         let (books, power_failures, tenants, loads) = Default::default();
-        let (kept_down, rng) = ((NODES.end..world.nodes.len()).collect(), Rng::new(seed, "drill"));
+        let kept_down = (NODES.end..world.nodes.len()).collect();
+        let rng = Rng::new(seed, "drill");
         let invariants = shape.is_sharded.then(Invariants::default);
         let mut stage = Self { world, books, rng, kept_down, power_failures, tenants, invariants, loads };
         stage.ask("create the queues", orders::open)?;
-        let (books, loads) = (Rc::clone(&stage.books), Rc::clone(&stage.loads));
+        let books = Rc::clone(&stage.books);
+        let loads = Rc::clone(&stage.loads);
         let host = Rc::clone(&stage.world.clients[LOAD]);
         stage.assign(LOAD, move |client| {
             let others = Rc::clone(&loads).run(Rc::clone(&host));
@@ -205,7 +207,8 @@ impl Stage {
         let last = Rc::new(RefCell::new(None));
         let answer = Rc::clone(&last);
         self.assign(OPERATOR, move |client| {
-            let (call, answer) = (call.clone(), Rc::clone(&answer));
+            let call = call.clone();
+            let answer = Rc::clone(&answer);
             async move {
                 while !matches!(*answer.borrow(), Some(Ok(_))) {
                     let outcome = call(client.clone()).await;

@@ -71,7 +71,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
 }
 
 async fn prepare(client: Client) -> Result<(), Error> {
-    let (lease, backoff) = (Some(ms(2000)), Some((ms(100), ms(100))));
+    let lease = Some(ms(2000));
+    let backoff = Some((ms(100), ms(100)));
     let default_subscription =
         SubscriptionSettings { lease, backoff, max_deaths: Some(1000), ..Default::default() };
     let traced = QueueSettings { trace_bytes: Some(1 << 20), ..QueueSettings::default() };
@@ -139,8 +140,8 @@ impl History {
 
     async fn observe(&self, client: &Client) -> Result<(), Error> {
         for n in 0..JOBS {
-            let (attempt, was_cancelled) =
-                (self.attempts.borrow().get(&n).copied(), self.cancels_confirmed.borrow().contains(&n));
+            let attempt = self.attempts.borrow().get(&n).copied();
+            let was_cancelled = self.cancels_confirmed.borrow().contains(&n);
             let status = client.queue::<u32>("jobs").status(&n.to_string()).await?;
             let earlier = self.outcomes.borrow().get(&n).cloned();
             let is_right = status.as_ref().is_some_and(|status| {

@@ -109,7 +109,8 @@ pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Pa
         Drill::Kafka => kafka::SHAPE,
         _ => Shape::ONE_SHARD,
     };
-    let (stage, mut table) = (&mut Stage::new(seed, rate, shape, dir)?, String::new());
+    let stage = &mut Stage::new(seed, rate, shape, dir)?;
+    let mut table = String::new();
     match drill {
         Drill::Restore => restore::run(stage),
         Drill::Backups => backups::run(stage),
@@ -139,6 +140,7 @@ pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Pa
     }?;
     stage.audit()?;
     let of_tenants: u64 = stage.tenants.iter().map(|tenant| tenant.books.published.get()).sum();
-    let (orders, failures) = (stage.books.published.get() + of_tenants, stage.power_failures);
+    let orders = stage.books.published.get() + of_tenants;
+    let failures = stage.power_failures;
     Ok(format!("{table}clean: {orders} orders, {failures} power failures, {:?}", stage.world.elapsed()))
 }

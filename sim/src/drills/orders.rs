@@ -40,7 +40,8 @@ pub(super) fn body(number: u64) -> Bytes {
 
 /// Creates the queues, unless they are there.
 pub(super) async fn open(client: Client) -> Result<(), Error> {
-    let (lease, backoff) = (Some(Duration::from_secs(1)), Some((PAUSE, PAUSE)));
+    let lease = Some(Duration::from_secs(1));
+    let backoff = Some((PAUSE, PAUSE));
     let in_turn = SubscriptionSettings { order: DeliveryOrder::Total, lease, backoff, ..Default::default() };
     client.queues().create("orders", in_turn).await?;
     let last =
@@ -50,7 +51,8 @@ pub(super) async fn open(client: Client) -> Result<(), Error> {
 
 /// All bodies of a queue.
 pub(super) async fn bodies(client: &Client, queue: &str) -> Result<Vec<Bytes>, Error> {
-    let (mut reader, mut all) = (client.queues().read(queue, Start::Earliest, 0, false), Vec::new());
+    let mut reader = client.queues().read(queue, Start::Earliest, 0, false);
+    let mut all = Vec::new();
     while let Some(message) = reader.next().await {
         all.push(message?.body);
     }
@@ -125,7 +127,8 @@ impl Books {
     ) -> Result<(u64, Option<KvEntry>), Error> {
         let before = known.get();
         let seen = client.kv().get(key).await?;
-        let (count, least) = (seen.as_ref().map_or(Ok(0), KvEntry::json)?, before.min(known.get()));
+        let count = seen.as_ref().map_or(Ok(0), KvEntry::json)?;
+        let least = before.min(known.get());
         self.demand(count >= least, || format!("{least} orders were {key}, and {count} are left"));
         Ok((count, seen))
     }

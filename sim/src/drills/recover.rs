@@ -12,7 +12,8 @@ const WAITS_MS: u64 = 4000;
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
     for _ in 0..2 {
-        let (published, settled) = (stage.books.published.get(), stage.books.settled.get());
+        let published = stage.books.published.get();
+        let settled = stage.books.settled.get();
         stage.heal()?;
         let survivor = stage.any_node();
         stage.world.crash(survivor, Loss::Torn);

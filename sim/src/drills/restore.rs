@@ -24,9 +24,11 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
 }
 
 pub(super) fn back_up(stage: &mut Stage) -> Outcome<Kept> {
-    let (published, settled) = (stage.books.published.get(), stage.books.settled.get());
+    let published = stage.books.published.get();
+    let settled = stage.books.settled.get();
     let pieces = stage.ask("back up", async |client| {
-        let (mut backup, mut pieces) = (client.cluster().backup(None).await?, Vec::new());
+        let mut backup = client.cluster().backup(None).await?;
+        let mut pieces = Vec::new();
         while let Some(piece) = backup.next().await? {
             pieces.push(piece);
         }

@@ -25,7 +25,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
             async move { client.users().create(name, user).await }
         })?;
     }
-    let (took, host) = (Rc::new(Cell::new(None)), Rc::clone(&stage.world.clients[OPERATOR]));
+    let took = Rc::new(Cell::new(None));
+    let host = Rc::clone(&stage.world.clients[OPERATOR]);
     let measured = Rc::clone(&took);
     stage.assign(OPERATOR, move |root| {
         let guest = host.connect_with(ms(5000), Seeded::new(host.rng()), GUEST).expect("valid settings");

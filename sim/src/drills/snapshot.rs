@@ -20,7 +20,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         Ok(())
     })?;
     let leader = stage.leader()?;
-    let (new, shard) = ((leader + 1) % 3, stage.world.nodes[leader].shard().expect("it leads"));
+    let new = (leader + 1) % 3;
+    let shard = stage.world.nodes[leader].shard().expect("it leads");
     if shard.replica.log().purged().is_none() {
         return Err("the log has all entries, so nobody needs a snapshot".into());
     }

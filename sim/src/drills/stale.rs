@@ -17,7 +17,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     if !stage.ask("replace a producer", a_replaced_producer_stays_fenced)? {
         return Err("a producer took its session back when it reconnected".into());
     }
-    let (is_attached, found) = (Rc::new(Cell::new(false)), Rc::new(Cell::new(None)));
+    let is_attached = Rc::new(Cell::new(false));
+    let found = Rc::new(Cell::new(None));
     let shared = (is_attached.clone(), found.clone());
     stage.assign(OPERATOR, move |client| {
         let (is_attached, found) = shared.clone();

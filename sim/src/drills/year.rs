@@ -24,7 +24,8 @@ const KEPT_DAYS: u64 = 20;
 pub(super) fn run(stage: &mut Stage, days: u64) -> Outcome<String> {
     stage
         .ask("create", async |client| client.queues().create("reminders", QueueSettings::default()).await)?;
-    let (mut table, mut months) = ("day   orders  files KiB  heap KiB\n".to_owned(), Vec::new());
+    let mut table = "day   orders  files KiB  heap KiB\n".to_owned();
+    let mut months = Vec::new();
     for day in 1..=days {
         stage.world.nodes.iter().for_each(|node| node.clock.skip(DAY));
         stage.work(ORDERS_A_DAY)?;
@@ -65,8 +66,9 @@ pub(super) fn run(stage: &mut Stage, days: u64) -> Outcome<String> {
 
 /// Leaves a reminder and a note, takes the reminder that is due, and counts what is left of both.
 async fn errands(client: Client, day: u64) -> Result<Outcome, Error> {
-    let (reminders, note, kept) =
-        (client.raw_queue("reminders"), format!("note/{day}"), DAY * KEPT_DAYS as u32 - DAY / 2);
+    let reminders = client.raw_queue("reminders");
+    let note = format!("note/{day}");
+    let kept = DAY * KEPT_DAYS as u32 - DAY / 2;
     let reminder = Message::new(orders::body(day)).id(day.to_string()).delay(kept);
     let mut errand = client
         .transaction()

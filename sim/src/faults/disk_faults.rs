@@ -159,7 +159,9 @@ pub fn run(ill: Ill, unseen: bool, dir: &Path) -> Result<String, String> {
             followers.for_each(|(_, node)| node.space.leave(24 * MIB));
         }
     }
-    let (ill_from, most, led_for) = (world.elapsed(), Cell::new(0), Cell::new(None));
+    let ill_from = world.elapsed();
+    let most = Cell::new(0);
+    let led_for = Cell::new(None);
     until(&mut world, "the time is over", |world| {
         if led_for.get().is_none() && leader(world).is_some_and(|now| now != led) {
             led_for.set(Some(world.elapsed() - ill_from));

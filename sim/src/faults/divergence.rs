@@ -58,7 +58,8 @@ pub fn run(leads: bool, unseen: bool, dir: &Path) -> Result<String, String> {
     let plan = Plan::of_kinds(1, 3, &[] as &[Kind], Duration::ZERO);
     let mut world = World::new(&plan.world(dir, 1));
     let astray = Rc::new(Cell::new(None));
-    let (who, hosts) = (Rc::clone(&astray), world.nodes.clone());
+    let who = Rc::clone(&astray);
+    let hosts = world.nodes.clone();
     // What is applied depends on this clock, which is the same everywhere but on one node.
     let clock_ms = move || 1 + u64::from(who.get().is_some_and(|node: usize| hosts[node].is_here()));
     let mut bugs = vec![Bug::NondeterministicApply];

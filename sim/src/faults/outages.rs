@@ -196,7 +196,8 @@ impl Ledger {
     }
 
     pub(super) fn not_back(&self, world: &World, id: usize, phase: &Phase) -> Violation {
-        let (node, was) = (&world.nodes[id], if self.is_damaged(id) { "damaged" } else { "not damaged" });
+        let node = &world.nodes[id];
+        let was = if self.is_damaged(id) { "damaged" } else { "not damaged" };
         Violation {
             sort: Sort::Liveness,
             promise: if self.is_damaged(id) { "P11" } else { "P8" },

@@ -67,7 +67,8 @@ fn phases(world: &mut World, faults: &mut Faults, plan: &Plan, history: &Rc<Hist
         Ok(formed)
     })?
     .ok_or("the cluster has not formed")?;
-    let (client, told) = (Rc::clone(&world.clients[0]), Rc::clone(history));
+    let client = Rc::clone(&world.clients[0]);
+    let told = Rc::clone(history);
     world.clients[0].assign(move || ask(Rc::clone(&client), Rc::clone(&told)));
     world.start_client(0);
     until(world, plan.duration, |world| {

@@ -50,7 +50,9 @@ pub fn run(spared: Spared, unseen: bool, dir: &Path) -> Result<String, String> {
     plan.raft.log_bytes_max = 512 * MIB;
     if spared != Spared::NewLeader {
         // Simulated links and disks need a second for what fast ones carry between two heartbeats.
-        (plan.raft.heartbeat_ms, plan.raft.election_ms_min, plan.raft.election_ms_max) = (1000, 2000, 3000);
+        plan.raft.heartbeat_ms = 1000;
+        plan.raft.election_ms_min = 2000;
+        plan.raft.election_ms_max = 3000;
     }
     let mut world =
         World::new(&WorldOptions { disk_reserve_bytes: spared.reserve_bytes(), ..plan.world(dir, 1) });
@@ -80,7 +82,8 @@ pub fn run(spared: Spared, unseen: bool, dir: &Path) -> Result<String, String> {
 }
 
 fn behind(world: &mut World, led: usize, spared: Spared) -> Result<String, String> {
-    let (follower, other) = ((led + 1) % 3, (led + 2) % 3);
+    let follower = (led + 1) % 3;
+    let other = (led + 2) % 3;
     world.crash(follower, Loss::Nothing);
     until(world, "a backlog", |world| replica(world, led).is_some_and(|led| led.log().bytes() > 64 * MIB))?;
     world.kill_client(0);

@@ -60,10 +60,12 @@ pub fn run(dir: &Path) -> Result<(u64, u64), String> {
     let plan = (0..).map(|seed| Plan::from_seed(seed, 1)).find(|plan| plan.nodes == 1).ok_or("no plan")?;
     let mut world = World::new(&plan.world(dir, 1));
     let desk = Rc::new(RefCell::new(Desk::default()));
-    let (client, at) = (Rc::clone(&world.clients[0]), Rc::clone(&desk));
+    let client = Rc::clone(&world.clients[0]);
+    let at = Rc::clone(&desk);
     world.clients[0].assign(move || serve(Rc::clone(&client), Rc::clone(&at)));
     world.start_client(0);
-    let (mut there, mut gone) = (0, 0);
+    let mut there = 0;
+    let mut gone = 0;
     for ops in 0..TRIES {
         world.start(0);
         until(&mut world, "a leader", |world| leader(world).is_some())?;

@@ -85,7 +85,8 @@ pub unsafe fn writev(fd: c_int, parts: *const c_void, count: c_int) -> isize {
             return raw::writev(fd, parts, count);
         }
         let each = std::slice::from_raw_parts(parts.cast::<libc::iovec>(), count.max(0) as usize);
-        let (start, mut done) = (place(fd), 0);
+        let start = place(fd);
+        let mut done = 0;
         let mut written = Vec::with_capacity(each.len());
         for part in each {
             match ask(fd, part.iov_base, part.iov_len, start + done) {

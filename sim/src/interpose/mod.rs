@@ -45,7 +45,8 @@ pub struct NotInterposed;
 pub fn arm(seed: u64) -> Result<(), NotInterposed> {
     random::seed(seed);
     ARMED.set(true);
-    let (mut probe, asked) = ([0u8; 8], random::answered());
+    let mut probe = [0u8; 8];
+    let asked = random::answered();
     // Safety: the buffer is as long as is said.
     unsafe { libc::getrandom(probe.as_mut_ptr().cast(), probe.len(), 0) };
     if random::answered() == asked {

@@ -401,7 +401,8 @@ pub(crate) struct Scheduled {
 
 impl fmt::Display for Scheduled {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (at, until) = (self.at.as_secs_f64(), self.until.as_secs_f64());
+        let at = self.at.as_secs_f64();
+        let until = self.until.as_secs_f64();
         write!(f, "{:>4} {at:>9.3} to {until:>9.3}  {}", self.number, self.fault)
     }
 }

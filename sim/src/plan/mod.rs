@@ -90,7 +90,8 @@ impl Plan {
             plan.draw_faults(EVERY_MS_OFTEN, profile);
         }
         if let Some(kib) = profile.log_kib {
-            (plan.raft.log_bytes_max, plan.raft.retention_interval) = (kib << 10, Duration::from_millis(100));
+            plan.raft.log_bytes_max = kib << 10;
+            plan.raft.retention_interval = Duration::from_millis(100);
         }
         let up_to = |ms| (Duration::ZERO, Duration::from_millis(ms));
         plan.latency = profile.network_ms.map_or(plan.latency, up_to);
@@ -151,7 +152,8 @@ impl Plan {
         self.kinds.retain(|kind| !matches!(kind, Kind::Upgrade | Kind::Remove) && !kind.damages());
         self.draw_faults(EVERY_MS_MAX, &Profile::default());
         self.kinds.insert(Kind::Upgrade);
-        let (at, until) = (self.duration / 8, self.duration * 31 / 32);
+        let at = self.duration / 8;
+        let until = self.duration * 31 / 32;
         let fault = Fault::Upgrade { apart: Duration::from_millis(300) };
         let place = self.faults.partition_point(|other| other.at < at);
         self.faults.insert(place, Scheduled { number: 0, at, until, fault });
@@ -293,7 +295,9 @@ impl Plan {
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ms = |d: Duration| d.as_secs_f64() * 1000.0;
-        let (raft, latency, disk) = (&self.raft, self.latency, self.disk.latency);
+        let raft = &self.raft;
+        let latency = self.latency;
+        let disk = self.disk.latency;
         writeln!(f, "seed {}: {} nodes, faults for {} s", self.seed, self.nodes, self.duration.as_secs())?;
         writeln!(
             f,

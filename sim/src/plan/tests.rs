@@ -66,7 +66,9 @@ fn generated_fault_plans_stay_within_their_timing_limits() {
 
 #[test]
 fn seeds_cover_all_fault_kinds_cluster_sizes_and_fault_free_runs() {
-    let (mut kinds, mut sizes, mut healthy) = (BTreeSet::new(), BTreeSet::new(), 0);
+    let mut kinds = BTreeSet::new();
+    let mut sizes = BTreeSet::new();
+    let mut healthy = 0;
     for seed in 0..2000 {
         let plan = Plan::from_seed(seed, 60);
         kinds.extend(plan.faults.iter().filter_map(|s| s.fault.kind().ok()));

@@ -132,7 +132,8 @@ impl Run {
         let checker = Rc::new(RefCell::new(Checker::new(Rc::clone(&history))));
         let mut world = World::new(&plan.world(&options.dir, Workload::clients(&work)));
         let trace = Rc::new(RefCell::new(XxHash3_64::new()));
-        let (seen, traced) = (Rc::clone(&checker), Rc::clone(&trace));
+        let seen = Rc::clone(&checker);
+        let traced = Rc::clone(&trace);
         let hosts = world.nodes.clone();
         let on_applied = move |origin: crate::probe::Origin, applied: &quorate_simpoint::Applied<'_>| {
             if hosts[origin.node].is_gone() {
@@ -153,7 +154,8 @@ impl Run {
             options.odd && (!profile.hooks.is_empty() || Rng::new(options.seed, "odd").percent(ODD_PERCENT));
         let points = Points::new(options.seed, odd, options.bug, clock_ms, on_applied);
         points.follow(profile);
-        let (nodes, clients) = (world.nodes.clone(), world.clients.clone());
+        let nodes = world.nodes.clone();
+        let clients = world.clients.clone();
         points.know_hosts(move || {
             let caller = tokio::runtime::Handle::try_current().ok()?.id();
             let mut hosts =
@@ -275,7 +277,8 @@ impl Run {
     fn step(&mut self) -> Result<(), Stop> {
         self.world.step().map_err(Stop::Crashed)?;
         let mut checker = self.checker.borrow_mut();
-        let (bounds, at) = (Bounds { admitted: self.plan.unanswered_bytes_max }, self.world.elapsed());
+        let bounds = Bounds { admitted: self.plan.unanswered_bytes_max };
+        let at = self.world.elapsed();
         self.points.look_at_held(|host, component, held| {
             if held.most == 0 {
                 return;
@@ -289,7 +292,8 @@ impl Run {
 
     /// What only those who called could see.
     fn judge_the_clients(&mut self) {
-        let (stats, at) = (self.workload.stats(), self.world.elapsed());
+        let stats = self.workload.stats();
+        let at = self.world.elapsed();
         for (check, count) in self.book.open().by_check() {
             self.checker.borrow_mut().count(&check, count);
         }
@@ -340,7 +344,8 @@ impl Run {
     }
 
     fn figures(&self, simulated: Duration) -> Figures {
-        let (checks, work) = (self.checker.borrow().stats(), self.workload.stats());
+        let checks = self.checker.borrow().stats();
+        let work = self.workload.stats();
         Figures {
             simulated_ms: simulated.as_millis() as u64,
             real_ms: 0,

@@ -92,7 +92,9 @@ impl Explorer {
             println!("{} seeds passed", self.seeds.end.saturating_sub(self.seeds.start));
             return Ok(ExitCode::SUCCESS);
         };
-        let (seed, all, mut only) = (failed.seed, failed.faults.clone(), String::new());
+        let seed = failed.seed;
+        let all = failed.faults.clone();
+        let mut only = String::new();
         if self.minimises && failed.kind.is_some() && !all.is_empty() {
             println!("seed {seed} fails; minimising its {} faults", all.len());
             let kept = shrink(all.clone(), |fewer| {
@@ -120,7 +122,9 @@ impl Explorer {
     /// The lowest seed that was seen to fail.
     fn sweep(&self) -> io::Result<Option<Failed>> {
         let jobs = std::thread::available_parallelism().map_or(1, Into::into);
-        let (mut seeds, mut running, mut failed) = (self.seeds.clone(), Vec::new(), None::<Failed>);
+        let mut seeds = self.seeds.clone();
+        let mut running = Vec::new();
+        let mut failed = None::<Failed>;
         loop {
             for seed in seeds.by_ref().take(if failed.is_none() { jobs - running.len() } else { 0 }) {
                 running.push(Running::start(seed, None)?);
@@ -148,7 +152,8 @@ fn pause() {
 
 impl Running {
     fn start(seed: u64, only: Option<&[String]>) -> io::Result<Self> {
-        let (files, mut command) = (tempfile::tempdir()?, Command::new(std::env::current_exe()?));
+        let files = tempfile::tempdir()?;
+        let mut command = Command::new(std::env::current_exe()?);
         command.args(std::env::args_os().skip(1)).env(SEED, seed.to_string()).env_remove(FAULTS);
         command.env(RESULT, files.path().join("result")).envs(only.map(|only| (FAULTS, only.join(","))));
         let output = File::create(files.path().join("output"))?;

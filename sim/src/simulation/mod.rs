@@ -211,12 +211,13 @@ impl Simulation {
     pub fn run(self) -> Result<(), Failure> {
         interpose::arm(self.seed).map_err(|e| Failure::Setup(e.to_string()))?;
         let scratch = crate::scratch().map_err(|e| Failure::Setup(e.to_string()))?;
-        let (mut plan, record) =
-            (Plan::of_kinds(self.seed, self.nodes, &self.kinds, self.faults_for), Record::begin());
+        let mut plan = Plan::of_kinds(self.seed, self.nodes, &self.kinds, self.faults_for);
+        let record = Record::begin();
         plan.faults.retain(|one| record.allows("cluster", one.fault.name(), one.number as u64));
         let checker = Rc::new(RefCell::new(Checker::new(Rc::clone(&record.history))));
         let mut world = World::new(&plan.world(scratch.path(), self.programs.len()));
-        let (seen, hosts) = (Rc::clone(&checker), world.nodes.clone());
+        let seen = Rc::clone(&checker);
+        let hosts = world.nodes.clone();
         let on_applied = move |origin: Origin, applied: &quorate_simpoint::Applied<'_>| {
             if hosts[origin.node].is_gone() {
                 return;
@@ -266,7 +267,8 @@ impl Stage {
         }
         let mut faults = Faults::new(&self.plan);
         let mut kills = Rng::new(seed, "kills");
-        let (mut restarts, mut healed) = (Restarts::new(), false);
+        let mut restarts = Restarts::new();
+        let mut healed = false;
         loop {
             let now = world.elapsed();
             faults.step(world, &self.record.history);
@@ -298,12 +300,15 @@ impl Stage {
     fn assign(&self, world: &mut World, id: usize, end: &Rc<RefCell<Option<End>>>) {
         let host = Rc::clone(&world.clients[id]);
         let rng = Rc::new(RefCell::new(host.rng()));
-        let (name, crash) = (self.programs[id].name.as_str().into(), Rc::clone(&self.crashes[id]));
+        let name = self.programs[id].name.as_str().into();
+        let crash = Rc::clone(&self.crashes[id]);
         let context =
             Context { host: Rc::clone(&host), rng, name, crash_points: Rc::clone(&self.crash_points), crash };
-        let (work, end) = (Rc::clone(&self.programs[id].work), Rc::clone(end));
+        let work = Rc::clone(&self.programs[id].work);
+        let end = Rc::clone(end);
         host.assign(move || {
-            let (running, end) = (work(context.clone()), Rc::clone(&end));
+            let running = work(context.clone());
+            let end = Rc::clone(&end);
             async move {
                 let ended = match running.await {
                     Ok(()) => End::Done,

@@ -154,7 +154,8 @@ impl Workload {
     }
 
     fn kill_or_start(&mut self, world: &mut World, id: usize) {
-        let (now, host) = (world.elapsed(), &mut self.hosts[id]);
+        let now = world.elapsed();
+        let host = &mut self.hosts[id];
         if host.next.is_none_or(|next| now < next) {
             return;
         }
@@ -162,7 +163,8 @@ impl Workload {
             let back = host.time(now, host.plan.down_ms);
             self.shared.history.note(format!("{} is killed", world.clients[id].name()));
             if back > now {
-                (host.up, host.next) = (false, Some(back));
+                host.up = false;
+                host.next = Some(back);
                 world.kill_client(id);
                 return;
             }
@@ -175,7 +177,8 @@ impl Workload {
     fn launch(&mut self, world: &mut World, id: usize) {
         self.hosts[id].up = true;
         self.shared.set_ended(id, false);
-        let (host, shared) = (Rc::downgrade(&world.clients[id]), Rc::clone(&self.shared));
+        let host = Rc::downgrade(&world.clients[id]);
+        let shared = Rc::clone(&self.shared);
         world.clients[id].assign(move || process(&host, Rc::clone(&shared), id));
         world.start_client(id);
     }
@@ -192,7 +195,8 @@ impl Workload {
         }
         self.shared.history.note("what is left is drained");
         let id = self.hosts.len();
-        let (host, shared) = (Rc::downgrade(&world.clients[id]), Rc::clone(&self.shared));
+        let host = Rc::downgrade(&world.clients[id]);
+        let shared = Rc::clone(&self.shared);
         world.clients[id].assign(move || {
             actors::drain::run(some_cx(&alive(&host), Rc::clone(&shared), id, 0, DRAIN_TIMEOUT, None))
         });

@@ -212,7 +212,8 @@ impl WorkloadPlan {
             true => rng.between(big.0, big.1),
             false => rng.between(small.0, small.1),
         };
-        let (producers, consumers) = (count(&mut sizes, (1, 2), (3, 6)), count(&mut sizes, (1, 3), (3, 6)));
+        let producers = count(&mut sizes, (1, 2), (3, 6));
+        let consumers = count(&mut sizes, (1, 3), (3, 6));
         let queues: Vec<QueuePlan> = some_queues(&mut queues, count(&mut sizes, (1, 2), (2, 4)));
         let hosts = some_hosts(&mut hosts, count(&mut sizes, (1, 3), (2, 4)));
         let mut roles = some_producers(&mut actors, producers, queues.len());
@@ -227,7 +228,8 @@ impl WorkloadPlan {
             roles.push(Role::Admin(AdminPlan { every_ms, scratch: actors.between(1, 3) }));
         }
         for n in 0..sizes.below(3) {
-            let (queue, every_ms) = (format!("model-{}", n + 1), spread(&mut actors, 50, 1000));
+            let queue = format!("model-{}", n + 1);
+            let every_ms = spread(&mut actors, 50, 1000);
             roles.push(Role::Everything(EverythingPlan { queue, every_ms }));
         }
         let place = |role| ActorPlan {
@@ -280,23 +282,23 @@ fn some_crowd(rng: &mut Rng, hosts: usize) -> Option<ActorPlan> {
         long_percent: *rng.pick(&[0, 0, 30, 100]),
         long_max: rng.between(2, 8),
     };
-    let (host, timeout) =
-        (rng.below(hosts as u64) as usize, Duration::from_millis(rng.between(4000, 10_000)));
+    let host = rng.below(hosts as u64) as usize;
+    let timeout = Duration::from_millis(rng.between(4000, 10_000));
     rng.percent(50).then_some(ActorPlan { host, timeout, quiet: None, role: Role::Crowd(crowd) })
 }
 
 /// In some runs everybody has to say who asks, sooner or later.
 fn some_users(rng: &mut Rng, hosts: usize) -> Option<ActorPlan> {
     let users = UsersPlan { every_ms: spread(rng, 30, 600) };
-    let (host, timeout) =
-        (rng.below(hosts as u64) as usize, Duration::from_millis(rng.between(2000, 10_000)));
+    let host = rng.below(hosts as u64) as usize;
+    let timeout = Duration::from_millis(rng.between(2000, 10_000));
     rng.percent(30).then_some(ActorPlan { host, timeout, quiet: None, role: Role::Users(users) })
 }
 
 fn some_scheduling(rng: &mut Rng, hosts: usize) -> Option<ActorPlan> {
     let scheduling = SchedulingPlan { every_ms: spread(rng, 100, 2000) };
-    let (host, timeout) =
-        (rng.below(hosts as u64) as usize, Duration::from_millis(rng.between(2000, 10_000)));
+    let host = rng.below(hosts as u64) as usize;
+    let timeout = Duration::from_millis(rng.between(2000, 10_000));
     let role = Role::Scheduling(scheduling);
     rng.percent(30).then_some(ActorPlan { host, timeout, quiet: None, role })
 }
@@ -360,7 +362,8 @@ fn some_producers(rng: &mut Rng, count: u64, queues: usize) -> Vec<Role> {
         if let Some(other) = twin
             && rng.percent(20)
         {
-            (other.shared_session, plan.shared_session) = (true, true);
+            other.shared_session = true;
+            plan.shared_session = true;
             plan.session.clone_from(&other.session);
         }
         made.push(plan);

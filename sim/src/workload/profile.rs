@@ -43,7 +43,8 @@ impl WorkloadPlan {
 
     /// One ordered and one unordered queue, each with a producer and a consumer, and one reader.
     fn plain(rng: &mut Rng) -> Self {
-        let (queues, hosts) = (some_queues(rng, 2), vec![HostPlan { lives_ms: None, down_ms: (0, 0) }; 2]);
+        let queues = some_queues(rng, 2);
+        let hosts = vec![HostPlan { lives_ms: None, down_ms: (0, 0) }; 2];
         let mut plan = Self {
             seed: rng.next(),
             layout: Layout::default(),
@@ -53,7 +54,9 @@ impl WorkloadPlan {
             max_deaths: None,
         };
         for (nth, queue) in plan.queues.iter_mut().enumerate() {
-            (queue.total, queue.lease_ms, queue.backoff_ms) = (nth == 0, 1000, (100, 300));
+            queue.total = nth == 0;
+            queue.lease_ms = 1000;
+            queue.backoff_ms = (100, 300);
         }
         for queue in 0..plan.queues.len() {
             plan.add(vec![Role::Producer(plan.producer(queue, rng)), Role::Consumer(consumer(queue, rng))]);
@@ -82,7 +85,8 @@ impl WorkloadPlan {
     }
 
     fn roles(&self, actor: Actor, rng: &mut Rng) -> Vec<Role> {
-        let (every_ms, queues) = ((20, 150), 0..self.queues.len());
+        let every_ms = (20, 150);
+        let queues = 0..self.queues.len();
         let busy = ProducerPlan { every_ms, flush_percent: 0, ..self.producer(queues.end - 1, rng) };
         let bulk = CrowdPlan { every_ms, messages: 200, long_percent: 0, long_max: 8 };
         match actor {

@@ -34,7 +34,8 @@ pub(crate) struct Later {
 
 impl Later {
     pub(crate) fn new(cx: &Cx, queue: &str, delivery: &Delivery, how: How) -> Self {
-        let (position, token) = (delivery.position, delivery.token);
+        let position = delivery.position;
+        let token = delivery.token;
         let op = cx.invoke(Call::Settle { queue: queue.to_owned(), position, token, how });
         Later { op, position, token }
     }

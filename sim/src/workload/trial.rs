@@ -175,7 +175,8 @@ fn deleted(event: &crate::history::Event) -> Option<&str> {
 /// Messages with a receipt that no consumer was handed, in queues that were not deleted.
 fn lost(events: &[crate::history::Event]) -> Option<String> {
     let deleted: BTreeSet<&str> = events.iter().filter_map(deleted).collect();
-    let (mut open, mut missing) = (BTreeMap::new(), BTreeMap::new());
+    let mut open = BTreeMap::new();
+    let mut missing = BTreeMap::new();
     for event in events {
         match &event.what {
             What::Invoke(op, Call::Publish { queue, body, .. }) if !deleted.contains(queue.as_str()) => {

@@ -144,8 +144,9 @@ impl ClientHost {
     /// How a gateway on this host reaches all nodes.
     pub(crate) fn builders(&self) -> impl Fn() -> quorate_client::ClientBuilder + Send + Sync + use<> {
         let endpoints: Vec<String> = (0..self.nodes).flat_map(|id| self.endpoints(id)).collect();
-        let (reach, host, rng) =
-            (Arc::clone(&self.reach), self.nodes + self.id, parking_lot::Mutex::new(self.rng()));
+        let reach = Arc::clone(&self.reach);
+        let host = self.nodes + self.id;
+        let rng = parking_lot::Mutex::new(self.rng());
         move || {
             let links = Links { gate: Gate::default(), reach: Arc::clone(&reach), host };
             Client::builder()

@@ -65,7 +65,8 @@ impl Transport for Links {
 
 impl quorate_client::Connector for Links {
     fn connect(&self, host: &str, port: u16) -> BoxFuture<'static, io::Result<quorate_client::BoxedIo>> {
-        let (links, addr) = (self.clone(), format!("{host}:{port}"));
+        let links = self.clone();
+        let addr = format!("{host}:{port}");
         Box::pin(async move { Ok(Box::new(links.open(addr).await?) as quorate_client::BoxedIo) })
     }
 }

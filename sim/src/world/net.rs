@@ -173,9 +173,11 @@ impl Net {
     fn apply(&self, sim: &mut turmoil::Sim<'_>, a: usize, b: usize) {
         let pair @ (a, b) = (a.min(b), a.max(b));
         let Some(link) = self.links.get(&pair) else { return };
-        let (first, second) = (self.hosts[a].as_str(), self.hosts[b].as_str());
+        let first = self.hosts[a].as_str();
+        let second = self.hosts[b].as_str();
         let off = self.off[a] || self.off[b];
-        let (there, back) = (link.cut_there > 0 || off, link.cut_back > 0 || off);
+        let there = link.cut_there > 0 || off;
+        let back = link.cut_back > 0 || off;
         // Either also ends a random loss that turmoil has not repaired yet.
         if link.held > 0 {
             sim.hold(first, second);

@@ -436,7 +436,8 @@ impl NodeHost {
             pod_uid: self.options.pods.then(|| self.lives.get().to_string()),
             ..Config::new(self.name(), self.root())
         };
-        let (gate, fatal) = (self.gate.borrow().clone(), Arc::clone(&self.fatal));
+        let gate = self.gate.borrow().clone();
+        let fatal = Arc::clone(&self.fatal);
         let rng = || self.rng.borrow_mut().fork();
         let on_fatal_gate = gate.clone();
         let parts = Components {

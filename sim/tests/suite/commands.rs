@@ -23,9 +23,10 @@ pub fn tests() -> Vec<Trial> {
         slow_test("commands::the_documented_commands_work", the_documented_commands_work),
     ];
     for line in listed(include_str!("../../regressions.txt")) {
-        let (name, args) =
-            (line[0], format!("--seconds {} --profile plain {}", line[1], line[2..].join(" ")));
-        let (one, more) = (format!("run --seed 0 {args}"), format!("sweep --seeds 1..6 --jobs 1 {args}"));
+        let name = line[0];
+        let args = format!("--seconds {} --profile plain {}", line[1], line[2..].join(" "));
+        let one = format!("run --seed 0 {args}");
+        let more = format!("sweep --seeds 1..6 --jobs 1 {args}");
         tests.push(test(format!("regressions::{name}"), move || sim_ok(&one)));
         tests.push(slow_test(format!("regressions::{name}_scenario_passes_with_more_seeds"), move || {
             sim_ok(&more)

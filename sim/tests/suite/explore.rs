@@ -62,7 +62,8 @@ fn finds_the_bug_and_passes_when_fixed(program: impl Fn() -> Command) {
 }
 
 fn in_an_empty_directory() {
-    let (dir, root) = (tempfile::tempdir().expect("a directory"), concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
+    let dir = tempfile::tempdir().expect("a directory");
+    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
     let guide = std::fs::read_to_string(format!("{root}/docs/chaos.md")).expect("the guide");
     let mut blocks = guide.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
     let script = blocks.find(|block| block.contains("sim/template")).expect("the template's commands");

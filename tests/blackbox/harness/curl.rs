@@ -43,7 +43,8 @@ impl Curl {
 
     /// `request` is a method and a path, such as `GET /v1/queues`. An empty body is not sent.
     pub fn call(&self, request: &str, body: impl AsRef<[u8]>) -> Reply {
-        let ((method, path), body) = (request.split_once(' ').expect("a method and a path"), body.as_ref());
+        let (method, path) = request.split_once(' ').expect("a method and a path");
+        let body = body.as_ref();
         let mut curl = Command::new("curl");
         curl.args(["-sig", "--noproxy", "*", "-m", "60", "-H", "Expect:", "-X", method]).args(&self.options);
         if !body.is_empty() {

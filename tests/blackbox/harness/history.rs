@@ -108,7 +108,9 @@ impl History {
     }
 
     fn one_holder(&self) -> Result<(), String> {
-        let (mut latest, mut positions, mut settled) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
+        let mut latest = BTreeMap::new();
+        let mut positions = BTreeMap::new();
+        let mut settled = BTreeSet::new();
         for Lease { order, position, token, .. } in self.leases.iter().copied() {
             let stored = self.stored.get(position as usize - 1);
             demand!(stored == Some(&(position, order)), "delivered, but not stored: {order:?}");

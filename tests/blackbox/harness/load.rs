@@ -96,7 +96,9 @@ impl Load {
         let history = History { stored, done, ..std::mem::take(&mut *shared.history.lock()) };
         assert_eq!(history.check(), Ok(()));
         cluster.converge();
-        let (stored, leases, reads) = (history.stored.len(), history.leases.len(), history.reads.len());
+        let stored = history.stored.len();
+        let leases = history.leases.len();
+        let reads = history.reads.len();
         println!(
             "judged: {} publishes, {stored} stored, {leases} deliveries, {reads} reads",
             history.publishes.len()
@@ -115,14 +117,16 @@ impl Shared {
     }
 
     async fn publish(self: Arc<Self>, key: u8) {
-        let (queue, mut producer) = (self.client().queue::<Order>("orders"), None);
+        let queue = self.client().queue::<Order>("orders");
+        let mut producer = None;
         for number in (0..).take_while(|_| !self.is_over.load(Ordering::SeqCst)) {
             sleep(PAUSE).await;
             let Some(open) = &producer else {
                 producer = queue.producer().open().await.ok();
                 continue;
             };
-            let (began, message) = (self.began.elapsed(), Message::new((key, number)).key(vec![key]));
+            let began = self.began.elapsed();
+            let message = Message::new((key, number)).key(vec![key]);
             let outcome = match async { open.send(message).await?.await }.await {
                 Ok(receipt) => Outcome::At(receipt.position),
                 Err(Error::Refused(_)) => Outcome::Refused,
@@ -140,7 +144,9 @@ impl Shared {
             sleep(PAUSE).await;
             let Ok(mut consumer) = orders.consumer().credit(1).attach().await else { continue };
             while let Some(Ok(delivery)) = consumer.next().await {
-                let (order, position, token) = (delivery.value, delivery.position, delivery.token);
+                let order = delivery.value;
+                let position = delivery.position;
+                let token = delivery.token;
                 let is_settled =
                     client.transaction().ack(&delivery).publish(&done, order).commit().await.is_ok();
                 self.history.lock().leases.push(Lease { order, position, token, is_settled });
@@ -163,8 +169,8 @@ impl Shared {
     }
 
     async fn all_of(&self, queue: &str) -> Vec<(u64, Order)> {
-        let (mut reader, mut all) =
-            (self.client().queues().read(queue, Start::Earliest, 0, false), Vec::new());
+        let mut reader = self.client().queues().read(queue, Start::Earliest, 0, false);
+        let mut all = Vec::new();
         while let Some(message) = reader.next().await {
             let message = message.expect("a cluster without faults answers");
             all.push((message.position, message.json().expect("an order")));

@@ -58,7 +58,8 @@ impl Network {
             // The thread ends up in the last namespace, and so does all that it starts.
             let hosts: Result<_, _> = (0..HOSTS).map(Host::enter_new).collect();
             let hosts = hosts.expect("this test needs root and iproute2 for network namespaces");
-            let (network, router) = (Arc::new(Network { hosts, links: Mutex::default() }), runtime());
+            let network = Arc::new(Network { hosts, links: Mutex::default() });
+            let router = runtime();
             (0..HOSTS).for_each(|from| drop(router.spawn(network.clone().route(from))));
             test(&network);
         });
@@ -79,16 +80,19 @@ impl Network {
         let device = self.hosts[from].device.try_clone().expect("a handle");
         // Safety: a file owns its descriptor.
         let device = unsafe { AsyncFd::register(device) }.expect("a device");
-        let (mut buffer, mut rng) = ([0; 2048], SmallRng::seed_from_u64(from as u64));
+        let mut buffer = [0; 2048];
+        let mut rng = SmallRng::seed_from_u64(from as u64);
         while let Ok(bytes) = device.async_io(Interest::READABLE, |mut device| device.read(&mut buffer)).await
         {
             // An IPv4 header ends with the address of the receiver.
-            let (is_v4, to) = (buffer[0] >> 4 == 4, usize::from(buffer[19].wrapping_sub(1)));
+            let is_v4 = buffer[0] >> 4 == 4;
+            let to = usize::from(buffer[19].wrapping_sub(1));
             let Some(link) = self.links.lock()[from].get(to).copied().filter(|_| is_v4) else { continue };
             if rng.random_ratio(link.loss_percent, 100) {
                 continue;
             }
-            let (network, packet) = (self.clone(), buffer[..bytes].to_vec());
+            let network = self.clone();
+            let packet = buffer[..bytes].to_vec();
             let deliver = move || drop((&network.hosts[to].device).write(&packet));
             if link.delay.is_zero() {
                 deliver();

@@ -15,7 +15,8 @@ pub fn order(number: u64) -> String {
     );
     for item in 0..=draw.below(5) {
         let comma = if item == 0 { "" } else { "," };
-        let (sku, quantity) = (draw.below(1_000_000), 1 + draw.below(9));
+        let sku = draw.below(1_000_000);
+        let quantity = 1 + draw.below(9);
         write!(text, r#"{comma}{{"sku":"S{sku:06}","quantity":{quantity}}}"#)
             .expect("a string takes anything");
     }

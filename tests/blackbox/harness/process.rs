@@ -54,7 +54,9 @@ impl Node {
     /// From its next start on it has other addresses.
     pub fn relocate(&mut self) {
         let addr = || format!("127.0.0.1:{}", ports::free());
-        (self.client_addr, self.peer_addr, self.http_addr) = (addr(), addr(), addr());
+        self.client_addr = addr();
+        self.peer_addr = addr();
+        self.http_addr = addr();
     }
 
     /// Further flags for `serve`, in place of those given before.

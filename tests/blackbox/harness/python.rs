@@ -23,7 +23,8 @@ pub fn installed(requirements: &str, name: &str) -> PathBuf {
     // Tests run in processes of their own, and only one of them may install.
     let lock = fs::File::create(dir.with_extension("lock")).expect("a lock file");
     lock.lock().expect("the lock");
-    let (python, marker) = (dir.join("bin/python"), dir.join("installed"));
+    let python = dir.join("bin/python");
+    let marker = dir.join("installed");
     let content = format!("{version}{wanted}");
     if fs::read_to_string(&marker).is_ok_and(|installed| installed == content) {
         return python;

@@ -26,8 +26,8 @@ fn cluster_without_auth_rejects_cross_site_requests_on_every_node() {
 #[test]
 fn cors_admits_only_the_configured_origin() {
     let (_cluster, api) = single(&["--http-cors-origins", "https://app.test"], "");
-    let (app, allowed) =
-        (api.header("Origin: https://app.test"), "access-control-allow-origin: https://app.test");
+    let app = api.header("Origin: https://app.test");
+    let allowed = "access-control-allow-origin: https://app.test";
     assert!(
         app.header("Access-Control-Request-Method: PUT")
             .call("OPTIONS /v1/queues/q", "")

@@ -45,7 +45,8 @@ fn conditional_kv_requests_accept_etag_lists_and_wildcards() {
 fn client_that_sends_a_whole_oversized_body_before_reading_still_gets_the_413() {
     let (cluster, _) = single(&[], "");
     let mut socket = std::net::TcpStream::connect(&cluster.nodes()[0].http_addr).expect("a connection");
-    let (length, mut response) = (8 << 20, [0; 12]);
+    let length = 8 << 20;
+    let mut response = [0; 12];
     write!(socket, "PUT /v1/kv/k HTTP/1.1\r\nHost: localhost\r\nContent-Length: {length}\r\n\r\n")
         .expect("sent");
     socket.write_all(&vec![0; length]).expect("the node reads the body");
@@ -71,7 +72,8 @@ fn cloudevents_are_deduplicated_only_if_source_and_id_both_match() {
 #[test]
 fn server_sent_event_stream_reports_an_error_event_when_there_is_no_leader() {
     let mut cluster = Cluster::start(3, &[]);
-    let (leader, path) = (cluster.leader(), "GET /v1/queues/q/messages");
+    let leader = cluster.leader();
+    let path = "GET /v1/queues/q/messages";
     let api = api_of(&cluster, (leader + 1) % 3);
     cluster.kill(leader);
     cluster.kill((leader + 2) % 3);

@@ -36,8 +36,8 @@ impl Run {
 
     fn publish(&self, me: usize) {
         for nth in (0..).take_while(|_| !self.stop_publishing.load(Relaxed)) {
-            let (key, number) =
-                (format!("Quorate-Key: {me}-{}", nth % KEYS_EACH), (nth / KEYS_EACH).to_string());
+            let key = format!("Quorate-Key: {me}-{}", nth % KEYS_EACH);
+            let number = (nth / KEYS_EACH).to_string();
             let headers = [&*key, &format!("Idempotency-Key: {me}-{nth}")];
             let first = self.insist(me, &headers, "POST /v1/queues/in/messages", &number);
             assert_eq!(first.status, 201, "{first:?}");
@@ -69,7 +69,9 @@ impl Run {
 
     /// Asserts that a queue has each key's numbers once and in order. Returns how many messages it has.
     fn check(&self, queue: &str) -> u64 {
-        let (mut next, mut from, mut count) = (BTreeMap::<String, u64>::new(), Value::from(1), 0);
+        let mut next = BTreeMap::<String, u64>::new();
+        let mut from = Value::from(1);
+        let mut count = 0;
         loop {
             let page = self
                 .insist(0, &[], &format!("GET /v1/queues/{queue}/messages?count=1000&from={from}"), "")
@@ -77,7 +79,8 @@ impl Run {
             for message in page["messages"].as_array().expect("messages") {
                 let expected = next.entry(text(&message["key"]).into()).or_default();
                 assert_eq!(text(&message["body"]), expected.to_string(), "{queue}: {message}");
-                (*expected, count) = (*expected + 1, count + 1);
+                *expected = *expected + 1;
+                count = count + 1;
             }
             if page["more"] == false {
                 return count;

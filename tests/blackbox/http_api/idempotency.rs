@@ -10,8 +10,10 @@ const PUBLISH: &str = "POST /v1/queues/q/messages";
 #[test]
 fn idempotent_retry_replays_the_original_response_even_when_the_queue_is_full() {
     let (cluster, api) = single(&[], r#"{"max_length":1}"#);
-    let (a, b) = (api.header("Idempotency-Key: a"), api.header("Idempotency-Key: b"));
-    let (first, again) = (a.call(PUBLISH, "x"), a.call(PUBLISH, "x"));
+    let a = api.header("Idempotency-Key: a");
+    let b = api.header("Idempotency-Key: b");
+    let first = a.call(PUBLISH, "x");
+    let again = a.call(PUBLISH, "x");
     assert_eq!((again.status, &again.body), (201, &first.body));
     assert!(again.head.contains("idempotency-replayed: true") && !first.head.contains("replayed"));
     a.call(PUBLISH, "y").fails(422, "different request");

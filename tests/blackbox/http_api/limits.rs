@@ -91,8 +91,8 @@ fn stalled_requests_time_out_without_blocking_others() {
     let api = api_of(&cluster, nodes[1]);
     api.ok("PUT /v1/queues/q", "");
     let stall = |bytes: &str| nodes.map(|node| open(&cluster.nodes()[node], bytes));
-    let (heads, bodies) =
-        (stall("POST /v1/queues/q/messages HTTP/1.1\r\nho"), stall(&(head(PUBLISH, 20 << 20) + "x")));
+    let heads = stall("POST /v1/queues/q/messages HTTP/1.1\r\nho");
+    let bodies = stall(&(head(PUBLISH, 20 << 20) + "x"));
     api.ok(PUBLISH, "meanwhile");
     assert_eq!(bodies.each_ref().map(status_line), ["HTTP/1.1 408"; 2]);
     assert_eq!(heads.each_ref().map(status_line), ["unexpected end of file"; 2]);
@@ -102,7 +102,8 @@ fn stalled_requests_time_out_without_blocking_others() {
 #[test]
 fn long_polls_count_as_client_connections_and_do_not_block_health_probes() {
     let (cluster, api) = single(&["--client-connections-max", "80"], "");
-    let (node, poll) = (&cluster.nodes()[0], head("POST /v1/queues/q/receive", 17) + r#"{"wait_ms":60000}"#);
+    let node = &cluster.nodes()[0];
+    let poll = head("POST /v1/queues/q/receive", 17) + r#"{"wait_ms":60000}"#;
     let mut polls = Vec::new();
     until("the limit", s(60), || {
         polls.extend((0..8).map(|_| open(node, &poll)));
@@ -124,7 +125,8 @@ fn quotas_and_audit_logging_apply_to_requests_sent_to_a_follower() {
     let records = admin.get("/v1/audit?user=root")["records"].take();
     assert_eq!(records.as_array().unwrap().last().unwrap()["action"], "create-queue");
 
-    let (waiting, receive) = (admin.clone(), "POST /v1/queues/q/receive?namespace=shop");
+    let waiting = admin.clone();
+    let receive = "POST /v1/queues/q/receive?namespace=shop";
     let poll = std::thread::spawn(move || waiting.ok(receive, r#"{"wait_ms":60000}"#));
     until("the poll", s(30), || admin.get("/v1/consumers?namespace=shop")["consumers"].get(0).cloned());
     admin.call(receive, "").fails(409, "QUOTA_REACHED");
@@ -209,7 +211,8 @@ fn simultaneous_searches_of_all_queues_stay_within_the_send_budget() {
 }
 
 fn assert_simultaneous_reads_are_bounded(node: &Node, path: &str, count: usize) {
-    let (before, request) = (peak_mib(node), head(&format!("GET {path}"), 0));
+    let before = peak_mib(node);
+    let request = head(&format!("GET {path}"), 0);
     let (start, end) = request.split_at(request.len() - 1);
     let mut readers: Vec<_> = (0..count).map(|_| open(node, start)).collect();
     readers.iter_mut().for_each(|reader| reader.write_all(end.as_bytes()).expect("it reads"));

@@ -9,7 +9,8 @@ fn http_doc_examples_print_their_documented_output() {
     let cluster = Cluster::start(3, &[]);
     let follower = api_of(&cluster, cluster.follower()).url("");
     let page = std::fs::read_to_string(root().join("docs/http.md")).unwrap();
-    let (bin, blocks) = (bin(cluster.dir()), blocks(&page.replace("http://localhost:7402", &follower)));
+    let bin = bin(cluster.dir());
+    let blocks = blocks(&page.replace("http://localhost:7402", &follower));
     assert!(blocks.len() > 10);
     for block in blocks {
         if let Some(wrong) = block.run("docs/http.md", &cluster.endpoints(), &bin) {

@@ -293,7 +293,8 @@ fn spread(api: &Curl) -> [String; 3] {
         let layout = api.get("/v1/shards");
         let [first, second] =
             [0, 1].map(|shard| layout["shards"][shard]["leader"].as_str().map(str::to_owned));
-        let (first, second) = (first?, second?);
+        let first = first?;
+        let second = second?;
         let idle = each(&layout["nodes"], "name").into_iter().find(|it| *it != first && *it != second)?;
         if first == second {
             api.call("POST /v1/cluster/leader?shard=1", "");

@@ -43,7 +43,8 @@ fn receive_of_ready_messages_takes_one_log_entry_and_leases_nothing_later() {
 fn caller_that_disconnects_during_the_attach_leaves_no_lease() {
     let cluster = Cluster::start(3, &["--election-timeout", "5s"]);
     let leader = cluster.leader();
-    let (api, node) = (api_of(&cluster, leader), &cluster.nodes()[leader]);
+    let api = api_of(&cluster, leader);
+    let node = &cluster.nodes()[leader];
     api.ok("PUT /v1/queues/q", r#"{"lease_ms":600000}"#);
     publish(&api, 1);
     // Without its followers, the leader cannot commit the attach.
@@ -62,7 +63,8 @@ fn caller_that_disconnects_during_the_attach_leaves_no_lease() {
 #[test]
 fn lease_taken_over_http_can_be_acked_after_a_leader_failover() {
     let mut cluster = Cluster::start(3, &[]);
-    let (leader, api) = (cluster.leader(), api_of(&cluster, cluster.follower()));
+    let leader = cluster.leader();
+    let api = api_of(&cluster, cluster.follower());
     api.ok("PUT /v1/queues/q", r#"{"lease_ms":600000}"#);
     publish(&api, 3);
     let held = receive(&api, r#"{"count":2}"#);

@@ -14,7 +14,8 @@ fn publish(api: &Curl, queue: &str, messages: impl Iterator<Item = Value>) {
 
 /// The positions on all pages.
 fn found(api: &Curl, query: &str) -> Vec<u64> {
-    let (mut positions, mut from) = (Vec::new(), Some(0));
+    let mut positions = Vec::new();
+    let mut from = Some(0);
     while let Some(at) = from {
         let page = api.get(&format!("{SUB}/messages?max_body_bytes=0&from={at}&{query}"));
         positions.extend(each(&page["messages"], "position").iter().filter_map(Value::as_u64));

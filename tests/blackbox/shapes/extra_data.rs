@@ -48,7 +48,8 @@ quorate kv put key value --partition 1
 pub(super) fn more(cluster: &Cluster) -> impl Sized {
     crate::convert::unpack("stopped", cluster.dir());
     Command::of("sh", &cluster.endpoints(), &["-e", "-c", MORE]).env("QUORATE", QUORATE.as_ref()).run().ok();
-    let (client, runtime) = (cluster.client(s(30)), runtime());
+    let client = cluster.client(s(30));
+    let runtime = runtime();
     let no_text = || Bytes::from_static(&[0xff, 0xfe]);
     runtime.block_on(async {
         for queue in ["bytes", "failed"] {

@@ -85,7 +85,8 @@ impl Plan {
     }
 
     fn transfer(self, nth: u64) -> Transfer {
-        let (from, number) = (self.name(nth), nth / self.accounts + 1);
+        let from = self.name(nth);
+        let number = nth / self.accounts + 1;
         let mut others = (nth..).map(|index| self.name(index)).filter(|to| home(to) != home(&from));
         let to = others.nth(number as usize % 3).expect("an endless range");
         Transfer { from, to, amount: (nth % 97 + 1).cast_signed(), number }
@@ -135,7 +136,9 @@ fn drain(rt: &Runtime, client: &Client) {
 async fn audit(client: &Client, plan: Plan) -> u64 {
     let mut books = BTreeMap::new();
     for partition in 0..PARTITIONS {
-        let (kv, mut after, mut has_more) = (client.partition(partition).kv(), String::new(), true);
+        let kv = client.partition(partition).kv();
+        let mut after = String::new();
+        let mut has_more = true;
         while has_more {
             let (entries, more) = kv.list("account-", &after).await.expect("a page");
             has_more = more;
@@ -183,8 +186,10 @@ fn leader_of(cluster: &Cluster, shard: usize) -> usize {
 fn bank(plan: Plan) {
     let began = std::time::Instant::now();
     let log = |what: &str| println!("{:?}: {what}", began.elapsed());
-    let (mut cluster, rt) = (start(0, &[]), runtime());
-    let (client, backup) = (cluster.client(s(120)), cluster.path("bank.backup"));
+    let mut cluster = start(0, &[]);
+    let rt = runtime();
+    let client = cluster.client(s(120));
+    let backup = cluster.path("bank.backup");
     let by_key = SubscriptionSettings { order: DeliveryOrder::Key, ..SubscriptionSettings::default() };
     rt.block_on(client.queues().create_partitioned(QUEUE, PARTITIONS, 0, by_key, QueueSettings::default()))
         .expect("a queue");
@@ -194,7 +199,9 @@ fn bank(plan: Plan) {
         client.queue::<Posting>(QUEUE).worker().concurrency(plan.accounts as usize).start(post)
     };
 
-    let (worker, share, mut saved) = (work(&client), plan.transfers / EVENTS.len() as u64, 0);
+    let worker = work(&client);
+    let share = plan.transfers / EVENTS.len() as u64;
+    let mut saved = 0;
     for (event, first) in EVENTS.iter().zip((0..).step_by(share as usize)) {
         let victim = if let Event::Crash(shard) = event { Some(leader_of(&cluster, *shard)) } else { None };
         let (done, _) = progress(&rt, &client);

@@ -23,7 +23,8 @@ fn one_backup_restores_all_shards() {
     let file = cluster.path("all.backup");
     assert_eq!(run(&cluster, &format!("cluster backup {file} -o json")).ok().json()["shards"], 3);
     cluster.kill(0);
-    let (old, new) = (cluster.path("n1"), cluster.path("new"));
+    let old = cluster.path("n1");
+    let new = cluster.path("new");
     let left = run(&cluster, &format!("inspect {old} --shard 1 --namespace shop --queue q")).ok().stdout;
     assert!(left.contains("shop"), "{left}");
     run(&cluster, &format!("cluster restore {file} --data-dir {new} --log-from {old}"))

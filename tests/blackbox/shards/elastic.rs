@@ -85,7 +85,8 @@ fn voter_of_a_shard_without_quorum_is_neither_replaced_nor_removed() {
         (run(&cluster, "cluster transfer-leader n3 --shard 1").code == 0).then_some(())
     });
     [3, 4].into_iter().for_each(|index| cluster.kill(index));
-    let (client, runtime) = (cluster.client(s(10)), crate::harness::runtime());
+    let client = cluster.client(s(10));
+    let runtime = crate::harness::runtime();
     // A move that begins before the leader notices its loss is legitimate.
     until("the shard has no quorum", s(30), || {
         let layout = runtime.block_on(client.cluster().layout()).ok()?;
@@ -102,7 +103,8 @@ fn voter_of_a_shard_without_quorum_is_neither_replaced_nor_removed() {
 #[test]
 fn rejoin_flag_replaces_only_the_damaged_shard_replica() {
     let mut cluster = Cluster::start(3, &[]);
-    let (shard, other) = (place(&cluster, "shop"), place(&cluster, "bank"));
+    let shard = place(&cluster, "shop");
+    let other = place(&cluster, "bank");
     let dir = cluster.nodes()[2].data_dir.clone();
     cluster.kill(2);
     std::fs::remove_dir_all(dir.join(format!("shards/{shard}/log"))).expect("the log is removed");

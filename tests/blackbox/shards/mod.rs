@@ -74,7 +74,8 @@ pub fn move_to(cluster: &Cluster, shard: u64, wanted: [usize; 3]) {
         let now = hosts(cluster, shard);
         let from = now.iter().find(|index| !wanted.contains(index));
         let Some((from, to)) = from.zip(wanted.iter().find(|index| !now.contains(index))) else { return };
-        let (from, to) = (format!("n{}", from + 1), format!("n{}", to + 1));
+        let from = format!("n{}", from + 1);
+        let to = format!("n{}", to + 1);
         let moved = run(cluster, &format!("shard move {shard} --from {from} --to {to} -o json")).ok().json();
         assert_eq!(moved, serde_json::json!({ "shard": shard, "from": from, "to": to }));
     }

@@ -58,7 +58,8 @@ fn message_listings_cover_all_partitions_and_show_each_messages_partition() {
     assert_eq!(column(&rows(&cluster, "explain q"), "partition"), [0, 1, 2]);
 
     assert_eq!(said(&cluster, "receive q --partition 1 --count 1"), "1:1\t\tm11\n");
-    let (shown, sub) = (row(&cluster, "queue show q"), row(&cluster, "sub show q default"));
+    let shown = row(&cluster, "queue show q");
+    let sub = row(&cluster, "sub show q default");
     for stat in [&row(&cluster, "stat q"), &shown["stat"], &sub["stat"]] {
         let lengths = column(stat["by_partition"].as_array().expect("a breakdown"), "length");
         assert_eq!((&stat["length"], lengths), (&json!(5), vec![2, 1, 2]));
@@ -223,7 +224,8 @@ fn queue_show_warns_about_undelivered_dead_letters_per_partition() {
 #[test]
 fn permission_error_for_adding_partitions_says_who_may_add_them() {
     let cluster = filled();
-    let (root, team) = (cluster.path("root"), cluster.path("team"));
+    let root = cluster.path("root");
+    let team = cluster.path("team");
     run(&cluster, &format!("user create root --admin --token t --to {root}")).ok();
     run(&cluster, &format!("user create team --token t --to {team} --token-file {root}")).ok();
     run(&cluster, &format!("grant add team manage * --token-file {root}")).ok();
@@ -234,7 +236,8 @@ fn permission_error_for_adding_partitions_says_who_may_add_them() {
 
 #[test]
 fn export_and_import_preserve_partition_counts_and_shard_placement() {
-    let (old, new) = (Cluster::start(1, &[]), Cluster::start(1, &[]));
+    let old = Cluster::start(1, &[]);
+    let new = Cluster::start(1, &[]);
     assert!(run(&old, "queue create q --partitions 4 --shards 2").ok().stderr.contains(FIRST_SHARD));
     assert_eq!(run(&old, "namespace create shop --partitions 3 --shards 2").ok().stderr, "");
     assert_eq!(run(&old, "queue create q --partitions 2 --label a=b --namespace shop").ok().stderr, "");

@@ -147,7 +147,8 @@ fn dead_letters_of_every_partition_reach_an_unpartitioned_queue() {
         client.queues().create("dead", NewQueue::default()).await.expect("a queue");
         let forward = Forward { parked: Some("dead".into()), ..Forward::default() };
         create(&client, 3, SubscriptionSettings { forward, ..SubscriptionSettings::default() }).await;
-        let (mut consumer, mut dead) = (attach(&client, "q").await, attach(&client, "dead").await);
+        let mut consumer = attach(&client, "q").await;
+        let mut dead = attach(&client, "dead").await;
         for partition in 0..3 {
             publish(client.clone(), partition, partition).await.expect("a receipt");
             let delivery = next(&mut consumer).await;
@@ -178,9 +179,11 @@ fn transaction_that_publishes_to_an_unknown_queue_is_rejected_without_effect() {
 
 #[test]
 fn partition_catches_up_on_subscription_changes_and_messages_after_an_outage() {
-    let (mut cluster, rt) = (start(2, &[]), runtime());
+    let mut cluster = start(2, &[]);
+    let rt = runtime();
     let client = cluster.client(s(120));
-    let (impatient, settings) = (client.with_timeout(s(3)), SubscriptionSettings::default());
+    let impatient = client.with_timeout(s(3));
+    let settings = SubscriptionSettings::default();
     rt.block_on(create(&client, 2, NewQueue::default()));
     let create_gone = async |client: &Client| {
         client.queues().create_partitioned("gone", 2, 0, Default::default(), Default::default()).await
@@ -232,7 +235,8 @@ fn partition_catches_up_on_subscription_changes_and_messages_after_an_outage() {
 #[test]
 fn one_shard_holds_a_queue_with_1024_partitions() {
     on_one_node(async |cluster, client| {
-        let (queues, all) = (client.queues(), 0..200_u32);
+        let queues = client.queues();
+        let all = 0..200_u32;
         let by_key = SubscriptionSettings { order: DeliveryOrder::Key, ..SubscriptionSettings::default() };
         queues.create_partitioned("q", 1024, 1, by_key, QueueSettings::default()).await.expect("a queue");
         assert_eq!((queues.partitions("q").await.expect("a count"), shards(cluster).len()), (1024, 1));
@@ -245,7 +249,8 @@ fn one_shard_holds_a_queue_with_1024_partitions() {
         assert_eq!(counts(&client).await.0, 201);
         // With less credit than partitions they would take turns, which is slow.
         let consumer = client.queue::<u32>("q").consumer().credit(1024).attach().await;
-        let (mut consumer, mut seen) = (consumer.expect("a consumer"), BTreeSet::new());
+        let mut consumer = consumer.expect("a consumer");
+        let mut seen = BTreeSet::new();
         while seen.len() <= all.len() {
             let delivery = next(&mut consumer).await;
             let n = delivery.value;
@@ -264,7 +269,8 @@ fn one_shard_holds_a_queue_with_1024_partitions() {
 fn running_worker_and_producer_use_newly_added_partitions() {
     on_one_node(async |_, client| {
         create(&client, 2, NewQueue::default()).await;
-        let (queue, (sender, mut handled)) = (client.queue::<u32>("q"), tokio::sync::mpsc::channel(64));
+        let queue = client.queue::<u32>("q");
+        let (sender, mut handled) = tokio::sync::mpsc::channel(64);
         let worker = queue.worker().start(move |job: Job<u32>| {
             std::future::ready(sender.try_send((job.value, job.partition().unwrap_or(0))))
         });
@@ -292,7 +298,8 @@ fn running_worker_and_producer_use_newly_added_partitions() {
 #[test]
 fn namespace_is_updated_listed_and_deleted_with_all_its_partitions() {
     on_one_node(async |_, client| {
-        let (namespaces, shop) = (client.namespaces(), client.in_namespace("shop"));
+        let namespaces = client.namespaces();
+        let shop = client.in_namespace("shop");
         namespaces.create_partitioned("shop", Quotas::default(), 3).await.expect("a namespace");
         create(&shop, 3, NewQueue::default()).await;
         for partition in [1, 2] {
@@ -334,8 +341,9 @@ fn partitioned_queue_rejects_settings_that_cannot_be_enforced_across_partitions(
         assert_refused(result, &Reason::Invalid, phrase);
     }
     on_one_node(async |_, client| {
-        let (queues, subscriptions, topology) =
-            (client.queues(), client.subscriptions("q"), client.topology());
+        let queues = client.queues();
+        let subscriptions = client.subscriptions("q");
+        let topology = client.topology();
         let plain = SubscriptionSettings::default();
         let total = SubscriptionSettings { order: DeliveryOrder::Total, ..plain.clone() };
         create(&client, 3, NewQueue::default()).await;

@@ -76,7 +76,8 @@ fn namespace_recreated_in_another_shard_does_not_reuse_message_positions() {
     let client: Client = cluster.client(s(30)).in_namespace("shop");
     let publish =
         || run(&cluster, "publish q x --namespace shop -o json").ok().json()["last_position"].as_u64();
-    let (shard, rt) = (place(&cluster, "shop"), runtime());
+    let shard = place(&cluster, "shop");
+    let rt = runtime();
     let first = publish();
     assert_eq!(rt.block_on(client.queues().list()).expect("the queues").len(), 1);
     run(&cluster, "namespace create shop").fails(1, &["NAMESPACE_EXISTS"]);
@@ -103,8 +104,8 @@ fn new_namespaces_share_existing_shards_once_the_shard_limit_is_reached() {
     let first = run(&cluster, "namespace create a --partitions 1").ok();
     assert!(first.stderr.contains("no point-in-time recovery"), "{}", first.stderr);
     assert_eq!(["b", "c", "d"].map(|name| place(&cluster, name)), [2, 1, 2]);
-    let (file, other) =
-        (cluster.file("all.yaml", run(&cluster, "export").ok().stdout), Cluster::start(1, &[]));
+    let file = cluster.file("all.yaml", run(&cluster, "export").ok().stdout);
+    let other = Cluster::start(1, &[]);
     run(&other, &format!("import {file}")).ok();
     assert_eq!(
         run(&other, "namespace show b -o json").ok().json()["shard"],

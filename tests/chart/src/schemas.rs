@@ -101,7 +101,8 @@ impl Check<'_> {
         at: &str,
         errors: &mut Vec<String>,
     ) {
-        let (known, others) = (schema.get("properties"), schema.get("additionalProperties"));
+        let known = schema.get("properties");
+        let others = schema.get("additionalProperties");
         for (name, field) in value.as_object().into_iter().flatten() {
             let at = format!("{at}/{name}");
             match (known.and_then(|known| known.get(name)), others) {

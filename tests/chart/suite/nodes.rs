@@ -60,7 +60,8 @@ fn chart_upgrade_does_not_change_immutable_fields() {
     let later = text.replace("\nversion: 0.1.0\n", "\nversion: 9.9.9+build.1\n");
     assert_ne!(text, later);
     fs::write(&file, later).expect("the chart");
-    let (old, new) = (nodes(&Release::new("rel")), nodes(&Release::new("rel").of(dir.path())));
+    let old = nodes(&Release::new("rel"));
+    let new = nodes(&Release::new("rel").of(dir.path()));
     assert_ne!(old.at("/metadata/labels"), new.at("/metadata/labels"), "it is another version");
     let fixed = ["selector", "serviceName", "podManagementPolicy", "volumeClaimTemplates", "template"];
     for part in fixed.map(|part| format!("/spec/{part}")) {

@@ -10,7 +10,8 @@ pub fn errors(objects: &[Object]) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut seen = BTreeSet::new();
     for object in objects {
-        let (kind, name) = (object.kind(), object.name());
+        let kind = object.kind();
+        let name = object.name();
         let mut say = |what: String| wrong.push(format!("{kind} {name}: {what}"));
         if !seen.insert((kind, name)) {
             say("there are two".into());

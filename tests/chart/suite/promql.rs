@@ -342,7 +342,8 @@ fn every_referenced_metric_is_documented() {
 
 #[test]
 fn every_alert_has_a_runbook_and_a_test_case() {
-    let (alerts, index) = (alerts(), read(&format!("{PAGES}/README.md")));
+    let alerts = alerts();
+    let index = read(&format!("{PAGES}/README.md"));
     let pages = files(PAGES, "md").into_keys().filter(|name| name != "README");
     assert_eq!(alerts.keys().cloned().collect::<Vec<_>>(), pages.collect::<Vec<_>>());
     let fired: BTreeSet<&str> =
@@ -396,7 +397,8 @@ fn promtool(tests: &Value) {
 /// `n1 metric a=b` as Prometheus writes it.
 fn series(job: &str, short: &str) -> String {
     let mut words = short.split_whitespace();
-    let (node, metric) = (words.next().expect("a node"), words.next().expect("a metric"));
+    let node = words.next().expect("a node");
+    let metric = words.next().expect("a metric");
     let labels = words.map(|label| label.split_once('=').expect("a label"));
     let labels = labels.chain([("job", job), ("instance", node)]);
     let labels: Vec<String> = labels.map(|(name, value)| format!("{name}=\"{value}\"")).collect();

@@ -77,7 +77,8 @@ fn tenth_pod_advertises_the_node_port_of_its_own_service() {
 #[test]
 fn zones_are_assigned_round_robin_by_pod_ordinal() {
     let release = elastic(12).set(&["zones.byOrdinal={a,b,c}"]);
-    let (objects, common) = (release.objects(), settings(&elastic(12).objects()));
+    let objects = release.objects();
+    let common = settings(&elastic(12).objects());
     for (pod, zone) in [(0, "a"), (1, "b"), (2, "c"), (3, "a"), (11, "c")] {
         let mut own = settings_of(&objects, pod);
         assert_eq!(own.remove("zone"), Some(zone.into()));

@@ -38,7 +38,9 @@ pub struct Options<'a> {
 
 impl<'a> Options<'a> {
     pub fn parse(args: &[&'a str]) -> Result<Self, String> {
-        let (mut options, mut args, names) = (Self::default(), args.iter(), STEPS.map(|(name, _)| name));
+        let mut options = Self::default();
+        let mut args = args.iter();
+        let names = STEPS.map(|(name, _)| name);
         while let Some(arg) = args.next() {
             match *arg {
                 "--resume" => options.resume = true,
@@ -69,7 +71,8 @@ fn run_steps(
 ) -> bool {
     let mut done = true;
     for (name, work) in steps {
-        let (record, before) = (records.join(name), commit());
+        let record = records.join(name);
+        let before = commit();
         if options.skip.contains(name) {
             skip(name, "--skip");
         } else if options.resume && before.is_some() && fs::read_to_string(&record).ok() == before {

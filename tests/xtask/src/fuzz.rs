@@ -24,7 +24,8 @@ pub fn run(seconds: &str) -> bool {
     names.sort();
     built.is_ok_and(|status| status.success())
         && names.iter().all(|name| {
-            let (corpus, program) = (format!("corpus/{name}"), format!("target/{host}/release/{name}"));
+            let corpus = format!("corpus/{name}");
+            let program = format!("target/{host}/release/{name}");
             let limits =
                 [format!("-max_total_time={seconds}"), "-timeout=10".into(), "-rss_limit_mb=2048".into()];
             println!("> cd tests/fuzz && ../../{program} {corpus} {}", limits.join(" "));

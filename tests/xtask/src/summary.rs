@@ -49,7 +49,8 @@ pub fn step(name: &str, work: impl FnOnce() -> bool) -> bool {
     #[expect(clippy::disallowed_methods, reason = "no simulation runs this")]
     let began = std::time::Instant::now();
     let done = work();
-    let (result, seconds) = (if done { "ok" } else { "FAILED" }, began.elapsed().as_secs());
+    let result = if done { "ok" } else { "FAILED" };
+    let seconds = began.elapsed().as_secs();
     println!("== {name}: {result} after {seconds} s");
     summary().steps.push(format!("{result:8}{seconds:5} s  {name}"));
     done

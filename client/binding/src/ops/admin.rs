@@ -61,12 +61,15 @@ pub(super) async fn run(
     (queue, sub, action): (String, String, Action),
     data: Bytes,
 ) -> Answer {
-    let (queues, subs) = (state.client.queues(), state.client.subscriptions(&queue));
+    let queues = state.client.queues();
+    let subs = state.client.subscriptions(&queue);
     let value: Value = match action {
         Action::ListQueues => queues.list_details().await?.into_iter().map(|it| it.queue.name).collect(),
         Action::CreateQueue { mut settings, subscription, partitions, shards } => {
-            let (options, default) = (subscription.options(), subscription.settings(&data)?);
-            let (partitions, shards) = (partitions.unwrap_or(0), shards.unwrap_or(0));
+            let options = subscription.options();
+            let default = subscription.settings(&data)?;
+            let partitions = partitions.unwrap_or(0);
+            let shards = shards.unwrap_or(0);
             options.validate(default.order)?;
             // The server would refuse them only after the queue is created.
             if partitions > 1 && (options.rate > 0 || options.max_concurrency > 0) {
@@ -91,7 +94,8 @@ pub(super) async fn run(
         Action::Purge => queues.purge(&queue).await?.into(),
         Action::ListSubscriptions => subs.list().await?.into_iter().map(|sub| sub.name).collect(),
         Action::CreateSubscription { settings, start } => {
-            let (options, settings) = (settings.options(), settings.settings(&data)?);
+            let options = settings.options();
+            let settings = settings.settings(&data)?;
             options.validate(settings.order)?;
             let created = subs.create(&sub, &settings, start.into()).await?.created;
             update::on_create(&subs, &sub, &options, Reason::SubscriptionExists).await?;

@@ -155,7 +155,8 @@ pub(super) fn take(state: &State, (id, most): (u64, usize)) -> Answer {
     }
     let mut data = Vec::with_capacity(taken.iter().map(|delivery| delivery.value.len()).sum());
     let messages: Vec<_> = taken.iter().map(|delivery| Incoming::of(delivery, &mut data)).collect();
-    let (reply, mut held) = (Reply::with(&messages, data), open.held.lock());
+    let reply = Reply::with(&messages, data);
+    let mut held = open.held.lock();
     for mut delivery in taken {
         delivery.value = Bytes::new(); // the host has its own copy
         held.insert(delivery);
@@ -171,7 +172,8 @@ pub(super) async fn wait(state: Arc<State>, id: u64) -> Answer {
 
 /// Waits for the server. Replies with the failures.
 pub(super) async fn settle(state: Arc<State>, (id, leases, how): (u64, Vec<Lease>, Settlement)) -> Answer {
-    let (open, outcome) = (&state.consumers.get(id)?, &Outcome::from(how));
+    let open = &state.consumers.get(id)?;
+    let outcome = &Outcome::from(how);
     let one = |lease: Lease| async move {
         let result = match open.claim(lease, outcome).await {
             Ok(Some(delivery)) => delivery.settle(outcome.clone()).await,
@@ -184,7 +186,8 @@ pub(super) async fn settle(state: Arc<State>, (id, leases, how): (u64, Vec<Lease
 
 /// Does not wait for the server. Replies with the failures so far; `flush` and `close` report the others.
 pub(super) async fn ack_later(state: Arc<State>, (id, leases): (u64, Vec<Lease>)) -> Answer {
-    let (open, mut failed) = (state.consumers.get(id)?, Vec::new());
+    let open = state.consumers.get(id)?;
+    let mut failed = Vec::new();
     for lease in leases {
         match open.claim(lease, &Outcome::Ack).await {
             Ok(delivery) => delivery.into_iter().for_each(Delivery::ack_later),

@@ -101,7 +101,8 @@ async fn take(
         Some(wait) => tokio::time::timeout(wait.0, reader.next()).await.unwrap_or(None),
         None => reader.next().await,
     };
-    let (mut found, mut bytes) = (Found::new(), 0);
+    let mut found = Found::new();
+    let mut bytes = 0;
     while let Some(result) = next {
         let stored = match result {
             Ok(stored) => stored,
@@ -119,7 +120,8 @@ async fn take(
 }
 
 fn reply(found: &Found, next: Option<Big>, number: u64) -> Reply {
-    let (mut messages, mut data) = (Vec::new(), Vec::new());
+    let mut messages = Vec::new();
+    let mut data = Vec::new();
     for (partition, stored) in found {
         let StoredMessage { position, published_at_ms, missing, meta, content_type, body } = stored;
         let message =

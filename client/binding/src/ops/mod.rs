@@ -49,8 +49,10 @@ impl Deref for State {
 
 impl State {
     pub(crate) fn new(client: Client, logs: Logs) -> Self {
-        let (producers, consumers) = (Handles::new("producer"), Handles::new("consumer"));
-        let (workers, readers) = (Handles::new("worker"), Handles::new("reader"));
+        let producers = Handles::new("producer");
+        let consumers = Handles::new("consumer");
+        let workers = Handles::new("worker");
+        let readers = Handles::new("reader");
         let shared = Shared { logs, producers, consumers, workers, readers };
         Self { client, shared: Arc::new(shared) }
     }

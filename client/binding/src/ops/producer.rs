@@ -51,7 +51,8 @@ enum Published {
 
 /// Replies once every message has a result. The host bounds how many calls are in flight.
 pub(super) async fn publish(state: Arc<State>, (id, messages): (u64, Vec<Outgoing>), data: Bytes) -> Answer {
-    let (open, mut sent) = (state.producers.get(id)?, Vec::with_capacity(messages.len()));
+    let open = state.producers.get(id)?;
+    let mut sent = Vec::with_capacity(messages.len());
     let producer = open.lock().await;
     for message in messages {
         let producer = producer.as_ref().ok_or(Error::Closed("producer"))?;

@@ -33,7 +33,8 @@ pub(super) struct New {
 
 /// Replies with the schedule that was put, with `null`, or with the list.
 pub(super) async fn run(state: Arc<State>, action: Action, given: Bytes) -> Answer {
-    let (schedules, mut data) = (state.client.schedules(), Vec::new());
+    let schedules = state.client.schedules();
+    let mut data = Vec::new();
     let value: Value = match action {
         Action::Put(new) => {
             let New { name, cron, time_zone, skip_missed, queue, content_type, message } = *new;
@@ -43,7 +44,8 @@ pub(super) async fn run(state: Arc<State>, action: Action, given: Bytes) -> Answ
         }
         Action::Delete(name) => schedules.delete(&name).await?.into(),
         Action::List => {
-            let (all, problems) = (schedules.list().await?, schedules.problems().await?);
+            let all = schedules.list().await?;
+            let problems = schedules.problems().await?;
             all.iter().map(|one| describe(one, problems.get(&one.name), &mut data)).collect()
         }
     };

@@ -150,7 +150,8 @@ pub(super) async fn run(state: Arc<State>, options: Options) -> Answer {
         .with(options.session_timeout_ms, |worker, timeout| worker.session_timeout(timeout.0))
         .with(options.name, |worker, name| worker.name(name));
     let worker = if options.retry_on_conflict { worker.on_conflict(OnConflict::Retry) } else { worker };
-    let (stop, handle) = (open.stop.cancelled(), |batch| open.clone().handle(batch));
+    let stop = open.stop.cancelled();
+    let handle = |batch| open.clone().handle(batch);
     match options.batch {
         Some((size, linger)) => worker.batches(size, linger.0).run_until(stop, handle).await.map(nothing),
         None => worker.run_until(stop, |job| handle(vec![job])).await.map(nothing),
@@ -167,11 +168,13 @@ struct Events<'a> {
 /// What has happened since the last call.
 pub(super) fn take(state: &State, id: u64) -> Answer {
     let open = state.workers.get(id)?;
-    let (all, mut data) = (&mut *open.jobs.lock(), Vec::new());
+    let all = &mut *open.jobs.lock();
+    let mut data = Vec::new();
     let new = all.running.range(std::mem::replace(&mut all.taken, all.last) + 1..);
     let new = new.flat_map(|(number, (batch, _))| batch.iter().map(|job| (*number, job)));
     let jobs = new.map(|(number, job)| (number, Incoming::of(job, &mut data))).collect();
-    let (cancelled, warnings) = (std::mem::take(&mut all.cancelled), state.logs.take().into());
+    let cancelled = std::mem::take(&mut all.cancelled);
+    let warnings = state.logs.take().into();
     Ok(Reply::with(&Events { cancelled, jobs, warnings }, data))
 }
 

@@ -157,7 +157,8 @@ pub fn status(reason: &str, metadata: &[(&str, &str)]) -> Status {
 }
 
 fn refusal(reason: &str) -> Option<v1::Refusal> {
-    let (message, retry) = (reason.to_lowercase(), reason == "NO_SPACE");
+    let message = reason.to_lowercase();
+    let retry = reason == "NO_SPACE";
     Some(v1::Refusal { reason: reason.into(), message, retry, ..Default::default() })
 }
 
@@ -309,7 +310,8 @@ impl State {
         let mut refused = Vec::new();
         for range in &settle.ranges {
             for i in 0..u64::from(range.count) {
-                let (position, token) = (range.first_position + i, range.first_token + i);
+                let position = range.first_position + i;
+                let token = range.first_token + i;
                 let current = self.leases.get(&token) == Some(&position);
                 if !current {
                     refused.push(v1::SettleRefused {

@@ -40,9 +40,11 @@ async fn example_shop_handles_every_kind_of_order_end_to_end() {
     let orders = client.queue::<Order>(ORDERS).producer().open().await.unwrap();
     let place =
         async |card, address| orders.publish(Order::new("book", card, address)).await.unwrap().position;
-    let (good, declined) = (place(Some("4711"), "here").await, place(Some("declined"), "here").await);
-    let (nowhere, later, forgotten) =
-        (place(Some("4711"), "").await, place(None, "here").await, place(None, "here").await);
+    let good = place(Some("4711"), "here").await;
+    let declined = place(Some("declined"), "here").await;
+    let nowhere = place(Some("4711"), "").await;
+    let later = place(None, "here").await;
+    let forgotten = place(None, "here").await;
     becomes(&client, good, Status::Shipped).await;
     becomes(&client, declined, Status::Cancelled).await;
 

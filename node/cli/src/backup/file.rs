@@ -66,7 +66,8 @@ pub(super) fn read(from: impl AsyncRead + Unpin) -> impl Stream<Item = io::Resul
 }
 
 pub(super) async fn names(dir: &Path) -> io::Result<Vec<String>> {
-    let (mut entries, mut names) = (fs::read_dir(dir).await?, Vec::new());
+    let mut entries = fs::read_dir(dir).await?;
+    let mut names = Vec::new();
     while let Some(entry) = entries.next_entry().await? {
         names.extend(entry.file_name().into_string());
     }

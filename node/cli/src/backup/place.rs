@@ -69,7 +69,8 @@ impl Place {
 
     /// The backup that is here.
     pub(crate) fn read(&self) -> BackupBytes {
-        let (place, name) = (self.clone(), self.to_string());
+        let place = self.clone();
+        let name = self.to_string();
         let opened = async move {
             io::Result::Ok(match place {
                 Self::Pipe => file::read(tokio::io::stdin()).boxed(),
@@ -89,7 +90,8 @@ impl Place {
         let bad = |e: quorate_storage::Error| {
             Failure::new(e.to_string(), "transfer leadership to another node and run the backup again")
         };
-        let (mut reader, first) = (Reader::default(), backup.try_next().await?.unwrap_or_default());
+        let mut reader = Reader::default();
+        let first = backup.try_next().await?.unwrap_or_default();
         reader.push(&first).map_err(bad)?;
         let bytes = reader.head().map_or(0, |head| head.state_bytes);
         let mut sink = Sink::begin(self, bytes).await.map_err(unwritable)?;
@@ -161,7 +163,8 @@ impl BackupStore for Place {
     }
 
     fn store(&self, name: &str, backup: BackupBytes) -> BoxFuture<'_, Result<Summary, String>> {
-        let (place, backup) = (self.join(name), backup.map_err(|error| Failure::new(error, "")).boxed());
+        let place = self.join(name);
+        let backup = backup.map_err(|error| Failure::new(error, "")).boxed();
         Box::pin(async move { place.write(backup).await.map_err(|failure| failure.what) })
     }
 

@@ -8,7 +8,9 @@ use crate::output::{Format, json_line};
 use crate::units::{bytes_for_people, rfc3339};
 
 pub(super) fn line(Summary { head, rows, bytes, shards }: &Summary, format: Format) -> String {
-    let (cluster_id, index, time) = (hex(&head.cluster_id), head.last.index, rfc3339(head.time_ms));
+    let cluster_id = hex(&head.cluster_id);
+    let index = head.last.index;
+    let time = rfc3339(head.time_ms);
     match format {
         Format::Table if *shards > 1 => {
             format!(

@@ -62,7 +62,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         let config = Config::new("", &args.data_dir);
         let restored = offline::restore_shard(&config, &stopped::parts(), backup, id).await;
         let Restored { identity, time_ms, .. } = restored.map_err(|e| failed(&e))?;
-        let (name, time) = (identity.name, rfc3339(time_ms));
+        let name = identity.name;
+        let time = rfc3339(time_ms);
         return match args.output {
             Format::Json => print_json(&json!({ "name": name, "shard": id, "time": time })),
             Format::Table => print_line(&format!(
@@ -79,8 +80,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         (None, Some(time)) => Until::Time(time.duration_since(UNIX_EPOCH).map_or(0, ms)),
         (None, None) => Until::End,
     };
-    let (config, later) =
-        (Config::new(&args.name, &args.data_dir), former.as_ref().map(|node| Later { node, until }));
+    let config = Config::new(&args.name, &args.data_dir);
+    let later = former.as_ref().map(|node| Later { node, until });
     let restored = offline::restore(&config, &stopped::parts(), backup, later).await;
     if let Some(former) = former {
         former.close().await;
@@ -93,9 +94,11 @@ pub(super) fn print(
     config: &Config,
     output: Format,
 ) -> Result<(), Failure> {
-    let (cluster_id, former, time) =
-        (hex(&identity.cluster_id), hex(&backup.head.cluster_id), rfc3339(*time_ms));
-    let (name, dir) = (&config.name, config.data_dir.display());
+    let cluster_id = hex(&identity.cluster_id);
+    let former = hex(&backup.head.cluster_id);
+    let time = rfc3339(*time_ms);
+    let name = &config.name;
+    let dir = config.data_dir.display();
     match output {
         Format::Json => print_json(&json!({
             "name": name,

@@ -30,7 +30,8 @@ pub(super) async fn run(Args { path, output }: Args) -> Result<(), Failure> {
         quorate_storage::Error::PackedBackup { .. } => Failure::new(e.to_string(), ""),
         _ => Failure::new(e.to_string(), "use another backup"),
     };
-    let (mut backup, mut reader) = (path.read(), Reader::default());
+    let mut backup = path.read();
+    let mut reader = Reader::default();
     while let Some(bytes) = backup.try_next().await.map_err(|why| Failure::new(why, path.advice()))? {
         reader.push(&bytes).map_err(bad)?;
     }

@@ -45,7 +45,8 @@ impl Cluster {
         // Enough to keep a consumer busy for a round trip; a bound of the client's memory nevertheless.
         let share = u64::from(args.window) * u64::from(args.producers) / u64::from(args.consumers);
         let credit = u32::try_from((share * 2).clamp(256, 16_384)).unwrap_or(16_384);
-        let (producing, consuming) = (clients(args)?, clients(args)?);
+        let producing = clients(args)?;
+        let consuming = clients(args)?;
         let keys = args.keys.map(|count| Keys { count, next: Arc::default() });
         Ok(Self {
             producing,

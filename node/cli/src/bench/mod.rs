@@ -220,7 +220,8 @@ async fn measure(client: &Client, args: &Args, names: &[String], work: Work) -> 
         queue.default_subscription.order = DeliveryOrder::Key;
     }
     for name in names {
-        let (NewQueue { settings, default_subscription: sub }, queues) = (queue.clone(), client.queues());
+        let NewQueue { settings, default_subscription: sub } = queue.clone();
+        let queues = client.queues();
         let create =
             queues.create_partitioned(name, args.partitions(), args.shards.unwrap_or(0), sub, settings);
         if args.partitions() > 0 {

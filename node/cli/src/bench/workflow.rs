@@ -153,10 +153,13 @@ impl Consumer for Worker {
 
     async fn ack(&mut self, batch: &mut Vec<Delivery<Bytes>>) -> Result<(), Error> {
         let began = Instant::now();
-        let (is_versioned, count) = (self.steps.shape.kv_keys.is_some(), batch.len());
+        let is_versioned = self.steps.shape.kv_keys.is_some();
+        let count = batch.len();
         let step = |(nth, delivery): (usize, Delivery<Bytes>)| {
-            let (at, nth) = (Self::partition(&delivery) as usize, (self.turn + nth) % self.keys.len());
-            let (client, key) = (&self.clients[at], &self.keys[nth]);
+            let at = Self::partition(&delivery) as usize;
+            let nth = (self.turn + nth) % self.keys.len();
+            let client = &self.clients[at];
+            let key = &self.keys[nth];
             let mut step = client.transaction().ack(&delivery).put(key, delivery.position.to_string());
             if is_versioned {
                 step = step.require_version(key, self.versions[at].get(nth).copied().unwrap_or(0));

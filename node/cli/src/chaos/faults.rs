@@ -109,7 +109,8 @@ impl Faults {
     fn trigger(&self, occurred: &[(Kind, usize)], queue: &str, messages: Vec<Place>) -> Option<Kind> {
         let stage = self.stage.get()?.upgrade()?;
         let fault = {
-            let (mut progress, mut due) = (self.progress.lock(), None);
+            let mut progress = self.progress.lock();
+            let mut due = None;
             for (at, (fault, count)) in progress.waiting.iter_mut().enumerate() {
                 if let Some((_, more @ 1..)) = occurred.iter().find(|(kind, _)| *kind == fault.kind) {
                     *count += *more as u64;
@@ -167,7 +168,8 @@ impl Faults {
     fn after(&self, write: &Write, answer: Answer) -> Answer {
         let Ok(Ok(reply)) = &answer else { return answer };
         let published = write.record(reply, &mut self.timeline.lock());
-        let (acknowledged, is_publish) = (write.acknowledged(), !write.batches.is_empty());
+        let acknowledged = write.acknowledged();
+        let is_publish = !write.batches.is_empty();
         let occurred = [
             (Kind::KillAfterAck, acknowledged.len()),
             (Kind::PauseWorker, acknowledged.len()),
@@ -253,7 +255,8 @@ impl Faults {
             held,
         );
         // Their connections would time out. Clients that run reconnect.
-        let (sessions, since) = (stage.sessions(), Instant::now());
+        let sessions = stage.sessions();
+        let since = Instant::now();
         stage.nodes.reset_clients(false);
         stage.workers_gateway.kill();
         stage.end_abandoned(&sessions, since).await;

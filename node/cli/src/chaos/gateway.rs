@@ -41,8 +41,8 @@ impl Gateway {
         let runtime = running.insert(Builder::new_multi_thread().worker_threads(1).enable_all().build()?);
         let _inside = runtime.enter();
         let listener = tokio::net::TcpListener::from_std(self.listener.try_clone()?)?;
-        let (config, endpoints) =
-            (Config { node: self.name.into(), ..Config::default() }, self.endpoints.clone());
+        let config = Config { node: self.name.into(), ..Config::default() };
+        let endpoints = self.endpoints.clone();
         let builder = move || Client::builder().endpoints(endpoints.clone());
         let gateway = quorate_amqp::Gateway::new(config, Arc::new(SystemRandom), builder);
         runtime.spawn(async move {

@@ -140,7 +140,9 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         std::process::exit(130);
     });
     let kinds = if args.only.is_empty() { Kind::value_variants().into() } else { args.only.clone() };
-    let (mut search, mut runs, mut injected) = (Search { args, stop: Stop::with_hangup()? }, 0, 0);
+    let mut search = Search { args, stop: Stop::with_hangup()? };
+    let mut runs = 0;
+    let mut injected = 0;
     let Args { seed: first, seeds, repeat, output, .. } = search.args;
     let given = search.args.faults.clone();
     for seed in (first..=u64::MAX).take(seeds as usize) {
@@ -149,7 +151,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         for _ in 0..repeat {
             let trial =
                 search.attempt(&seed.map_or_else(|| "run".into(), |it| format!("seed {it}")), &plan).await?;
-            (runs, injected) = (runs + 1, injected + trial.injected.0.len() as u64);
+            runs = runs + 1;
+            injected = injected + trial.injected.0.len() as u64;
             if trial.has_failed() {
                 return Err(search.report(seed, trial).await?);
             }
@@ -181,7 +184,9 @@ impl Search {
             0 => String::new(),
             count => format!(" ({count} more not triggered)"),
         };
-        let (seconds, faults, exited) = (trial.took.as_secs_f32(), &trial.injected, exited.concat());
+        let seconds = trial.took.as_secs_f32();
+        let faults = &trial.injected;
+        let exited = exited.concat();
         note(&format!("{label}: {verdict} in {seconds:.1} s; faults: {faults}{skipped}{exited}"));
         Ok(trial)
     }
@@ -219,7 +224,8 @@ impl Search {
         let faults = failed.injected.0.clone();
         let Some((last, earlier)) = faults.split_last() else { return Ok(true) };
         'plans: for fault in std::iter::once(*last).chain(last.variants()) {
-            let (plan, mut latest) = (Plan([earlier, &[fault]].concat()), None);
+            let plan = Plan([earlier, &[fault]].concat());
+            let mut latest = None;
             for _ in 0..CONFIRMATIONS + u32::from(fault != *last) {
                 match self.attempt("confirming", &plan).await? {
                     trial if trial.status == failed.status => latest = Some(trial),
@@ -236,7 +242,8 @@ impl Search {
 
     /// Prints and writes the report, and returns the command's failure.
     async fn report(&mut self, seed: Option<u64>, mut trial: Trial) -> Result<Failure, Failure> {
-        let (mut repeat, mut is_reliable) = (self.args.repeat, false);
+        let mut repeat = self.args.repeat;
+        let mut is_reliable = false;
         if seed.is_some() && !self.args.no_reduce {
             let reducing = async {
                 self.reduce(&mut trial).await?;

@@ -27,7 +27,8 @@ pub(super) struct Write {
 
 impl Write {
     pub(super) fn of(state: &State, op: &Op) -> Option<Self> {
-        let (proposed, namespace) = (Instant::now(), String::new());
+        let proposed = Instant::now();
+        let namespace = String::new();
         let mut write =
             Self { proposed, namespace, settles: Vec::new(), batches: Vec::new(), identity: None };
         match op {
@@ -40,13 +41,15 @@ impl Write {
                 settle.ranges.iter().for_each(|range| write.settle(&queue, range));
             }
             Op::Transact(all) => {
-                (write.namespace, write.batches) = (all.namespace.clone(), all.publish.clone());
+                write.namespace = all.namespace.clone();
+                write.batches = all.publish.clone();
                 write.identity = (all.producer != 0).then_some((true, all.producer, all.seq));
                 all.settle.iter().for_each(|lease| write.settle(&lease.queue, &lease.range));
             }
             Op::Publish(one) => {
-                let (queue, lengths, messages) =
-                    (one.queue.clone(), one.lengths.clone(), one.messages.clone());
+                let queue = one.queue.clone();
+                let lengths = one.lengths.clone();
+                let messages = one.messages.clone();
                 write.namespace.clone_from(&one.namespace);
                 write.batches = vec![PublishTo { queue, lengths, messages, attributes: 0 }];
                 write.identity = (one.producer != 0).then_some((false, one.producer, one.first_seq));
@@ -117,7 +120,8 @@ impl Write {
         let positions = Vec::from_iter(positions.iter().flat_map(each));
         // If routing gave this queue only some of the batch, their contents are recorded on delivery.
         let batch = self.batches.get(*nth as usize).filter(|batch| batch.lengths.len() == positions.len());
-        let (mut rest, mut places) = (batch.map(|it| it.messages.clone()).unwrap_or_default(), Vec::new());
+        let mut rest = batch.map(|it| it.messages.clone()).unwrap_or_default();
+        let mut places = Vec::new();
         for (at, position) in positions.into_iter().enumerate() {
             let encoded = batch.map(|batch| rest.split_to(rest.len().min(batch.lengths[at] as usize)));
             // A message in transit to another partition has no position yet.
@@ -138,7 +142,8 @@ impl Write {
 pub(super) fn record_deliveries(state: &State, effects: &[Effect], timeline: &Mutex<Timeline>) -> bool {
     let mut delivered = BTreeMap::new();
     for effect in effects {
-        let (Effect::Assigned { consumer, lease }, state) = (effect, state.read()) else { continue };
+        let Effect::Assigned { consumer, lease } = effect else { continue };
+        let state = state.read();
         let Ok(Some((namespace, queue))) = read::queue_names(&state, lease.namespace, lease.queue) else {
             continue;
         };
@@ -147,7 +152,8 @@ pub(super) fn record_deliveries(state: &State, effects: &[Effect], timeline: &Mu
             delivered.insert((place, *consumer), (lease.redelivered, leased.message));
         }
     }
-    let (mut timeline, is_any) = (timeline.lock(), !delivered.is_empty());
+    let mut timeline = timeline.lock();
+    let is_any = !delivered.is_empty();
     for ((place, consumer), (is_again, encoded)) in delivered {
         timeline.describe(&place, &Message::decode(encoded).unwrap_or_default());
         let (kind, again) = if is_again { (Kind::Redelivered, " again") } else { (Kind::Delivered, "") };
@@ -158,7 +164,8 @@ pub(super) fn record_deliveries(state: &State, effects: &[Effect], timeline: &Mu
 
 /// The first few messages that each consumer holds. It is probably working on one of them.
 pub(super) fn in_progress(state: &State) -> Vec<Place> {
-    let (state, mut places) = (state.read(), Vec::new());
+    let state = state.read();
+    let mut places = Vec::new();
     for consumer in read::consumers(&state).unwrap_or_default() {
         let Ok(Some((namespace, queue))) = read::queue_names(&state, consumer.namespace, consumer.queue)
         else {

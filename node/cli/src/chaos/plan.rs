@@ -76,7 +76,8 @@ impl Plan {
             let kind =
                 kinds[if nth == 0 { (seed % kinds.len() as u64) as usize } else { below(kinds.len()) }];
             let latest = if nth == 0 { 2 } else { [3, 8, 20][below(3)] };
-            let (at, choices) = (1 + below(latest) as u64, kind.durations_ms());
+            let at = 1 + below(latest) as u64;
+            let choices = kind.durations_ms();
             faults.push(Fault { kind, at, duration: Duration::from_millis(choices[below(choices.len())]) });
         }
         Self(faults)

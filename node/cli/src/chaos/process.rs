@@ -76,7 +76,8 @@ impl Group {
 
     /// Its descendants in other process groups, such as those of `timeout` or of a daemon.
     fn escaped(&self) -> Vec<Pid> {
-        let (all, group) = (processes(), Pid::from_child(&self.leader).as_raw_pid());
+        let all = processes();
+        let group = Pid::from_child(&self.leader).as_raw_pid();
         let is_marked = |pid| {
             let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
             environment.split(|byte| *byte == 0).any(|entry| entry == self.mark.as_bytes())

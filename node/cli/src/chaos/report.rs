@@ -149,7 +149,8 @@ impl<'a> Report<'a> {
     }
 
     fn html(&self) -> String {
-        let (headline, command) = (escape(&self.headline()), escape(&self.command));
+        let headline = escape(&self.headline());
+        let command = escape(&self.command);
         let mut html = format!(
             "<!doctype html>\n<html lang=en><meta charset=utf-8><meta name=viewport content='width=device-width'>\
              <title>quorate chaos: {headline}</title><style>{STYLE}</style>\n<h1>quorate chaos: {headline}</h1>\n\

@@ -137,7 +137,9 @@ impl Timeline {
     }
 
     pub(super) fn affected(&self) -> BTreeMap<&Place, Reason> {
-        let (mut found, mut first, mut is_after_fault) = (BTreeMap::new(), BTreeMap::new(), false);
+        let mut found = BTreeMap::new();
+        let mut first = BTreeMap::new();
+        let mut is_after_fault = false;
         let mut mark = |place, reason: Reason| {
             found.entry(place).and_modify(|known| *known = reason.min(*known)).or_insert(reason);
         };

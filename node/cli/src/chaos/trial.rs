@@ -56,9 +56,12 @@ struct Run<'a> {
 }
 
 pub(super) async fn run(args: &Args, plan: &Plan, stop: &mut Stop) -> Result<Trial, Failure> {
-    let (workspace, faults) = (process::Workspace::new().map_err(not_started)?, Arc::new(Faults::new(plan)));
-    let (began, spared) = (Instant::now(), process::children());
-    let (logs, scratch) = (workspace.path(), workspace.path().join("user"));
+    let workspace = process::Workspace::new().map_err(not_started)?;
+    let faults = Arc::new(Faults::new(plan));
+    let began = Instant::now();
+    let spared = process::children();
+    let logs = workspace.path();
+    let scratch = workspace.path().join("user");
     std::fs::create_dir(&scratch).map_err(not_started)?;
     let parts = Components { interceptor: Some(Arc::new(Hook(Arc::clone(&faults)))), ..components() };
     let nodes = Nodes::start(NODES, parts, workspace.path().into()).await.map_err(not_started)?;
@@ -71,7 +74,8 @@ pub(super) async fn run(args: &Args, plan: &Plan, stop: &mut Stop) -> Result<Tri
         error = run.faults.finish(&run.stage) => Err(Failure::new(format!("failed to end a fault: {error}"), "")),
         status = run.supervise(&mut exited) => status,
     };
-    let (injected, timeline) = (run.faults.disarm(), run.faults.timeline.lock().clone());
+    let injected = run.faults.disarm();
+    let timeline = run.faults.timeline.lock().clone();
     run.stage.stop().await;
     process::kill_orphans(&spared);
     let names =
@@ -108,7 +112,8 @@ impl Run<'_> {
         self.faults.arm(&self.stage);
         self.stage.start_workers(false).map_err(not_run)?;
         self.stage.check.lock().replace(self.stage.start("check", &self.args.check).map_err(not_run)?);
-        let (began, mut restart_at) = (Instant::now(), None);
+        let began = Instant::now();
+        let mut restart_at = None;
         while began.elapsed() < self.args.timeout {
             sleep(POLL).await;
             if began.elapsed() >= self.args.timeout / 2 {
@@ -143,7 +148,8 @@ impl Run<'_> {
             Vec::from_iter(self.stage.workers.lock().extract_if(.., |it| it.group.status().is_some()));
         let mut is_any = false;
         for mut worker in ended.into_iter().filter(|_| !self.faults.is_killing()) {
-            let (name, status) = (format!("worker-{}", worker.index + 1), worker.group.status().unwrap_or(0));
+            let name = format!("worker-{}", worker.index + 1);
+            let status = worker.group.status().unwrap_or(0);
             if NOT_EXECUTED.contains(&status) {
                 return Err(self.unusable(&name, NOT_FOUND));
             }
@@ -169,8 +175,8 @@ impl Run<'_> {
 
     fn output(&self, name: &str) -> String {
         let read = || {
-            let (mut file, mut end) =
-                (std::fs::File::open(self.logs.join(format!("{name}.log")))?, Vec::new());
+            let mut file = std::fs::File::open(self.logs.join(format!("{name}.log")))?;
+            let mut end = Vec::new();
             file.seek(io::SeekFrom::Start(file.metadata()?.len().saturating_sub(OUTPUT_BYTES_MAX)))?;
             file.take(OUTPUT_BYTES_MAX).read_to_end(&mut end).map(|_| end)
         };

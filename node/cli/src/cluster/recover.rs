@@ -205,7 +205,8 @@ fn plan(survivors: &[Survivor], shard: u32, layout: &Layout, output: Format) -> 
         });
     }
     let voters = survivors.iter().filter(|one| one.voter);
-    let (count, answering) = (voters.clone().count(), voters.filter(|one| one.last.is_some()).count());
+    let count = voters.clone().count();
+    let answering = voters.filter(|one| one.last.is_some()).count();
     let line = match chosen {
         _ if answering > count / 2 => {
             format!(

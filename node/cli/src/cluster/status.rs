@@ -19,7 +19,8 @@ const CLOCK_SHOWN_MS: u64 = 5000;
 
 pub(crate) async fn run(shard: Option<u32>, watch: Watch, options: &Options) -> Result<(), Failure> {
     let cluster = watch.client(options)?.cluster();
-    let (mut is_lost, mut lost_shard) = (false, None);
+    let mut is_lost = false;
+    let mut lost_shard = None;
     let look = async |frame: &mut Frame| {
         let mut replicas = cluster.status().await?;
         replicas.retain(|replica| shard.is_none_or(|id| id == replica.shard));
@@ -30,7 +31,8 @@ pub(crate) async fn run(shard: Option<u32>, watch: Watch, options: &Options) -> 
             ));
         }
         let weakest = Quorum::of(&replicas);
-        (is_lost, lost_shard) = (weakest.may_fail().is_none(), weakest.shard);
+        is_lost = weakest.may_fail().is_none();
+        lost_shard = weakest.shard;
         print(&replicas, frame)
     };
     watch.show(options, look).await?;

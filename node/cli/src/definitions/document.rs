@@ -73,7 +73,8 @@ impl Document {
             if like.is_none_or(|like| like.namespaces.contains_key(&found.name)) {
                 let quorate_client::NamespaceDetails { keys, shard, partition_shards, .. } =
                     client.namespaces().details(&found.name).await?;
-                let (keys, idempotency_keys) = (keys.keys_max, keys.idempotency_keys_max);
+                let idempotency_keys = keys.idempotency_keys_max;
+                let keys = keys.keys_max;
                 let quotas = given(Quotas { keys, idempotency_keys, ..found.quotas.into() });
                 let count = partition_shards.len().max(1) as u32;
                 let mut namespace = Namespace {
@@ -120,7 +121,8 @@ impl Namespace {
                 continue;
             }
             let Some(subscriptions) = found(client.subscriptions(&info.name).list().await)? else { continue };
-            let (partitions, options) = (given(partitions), given(options.into()));
+            let partitions = given(partitions);
+            let options = given(options.into());
             let compression = given(compression.try_into()?);
             let mut queue = Queue {
                 kafka_topic: is_topic,

@@ -80,14 +80,16 @@ async fn apply(
     (dry_run, output): (bool, Format),
 ) -> Result<(), Failure> {
     for Step { path, mut action, changes } in steps {
-        let ((subcommand, kind), name) = (words(&action), path.join("/"));
+        let (subcommand, kind) = words(&action);
+        let name = path.join("/");
         let title = format!("{subcommand} {kind} {name}");
         if !dry_run {
             let mut whole = None;
             if let Action::CreateNamespace(quotas, _) | Action::UpdateNamespace(quotas) = &mut action {
                 whole =
                     Some((name.clone(), *quotas)).filter(|_| quotas.queues != 0 || quotas.subscriptions != 0);
-                (quotas.queues, quotas.subscriptions) = (0, 0);
+                quotas.queues = 0;
+                quotas.subscriptions = 0;
             }
             carry_out(client, &path, action).await.map_err(|failure| failure.about(&title))?;
             later.extend(whole);

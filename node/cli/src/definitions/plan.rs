@@ -198,8 +198,8 @@ impl Plan {
             self.add(&[name], Action::SetKeyQuotas(new.keys, new.idempotency_keys), changes(&between, new));
         }
         // The number is a minimum, because creating a queue adds partitions too.
-        let (has, shards) =
-            (there.and_then(|there| there.partitions).unwrap_or(1), wanted.shards.unwrap_or(0));
+        let has = there.and_then(|there| there.partitions).unwrap_or(1);
+        let shards = wanted.shards.unwrap_or(0);
         if let Some(partitions) = wanted.partitions.filter(|count| *count > has) {
             let changes = vec![format!("- partitions: {has}"), format!("+ partitions: {partitions}")];
             self.add(&[name], Action::AddPartitions(Spread { partitions, shards }), changes);
@@ -257,7 +257,8 @@ impl Plan {
     /// Without `options` in the file, they stay as they are.
     fn options(&mut self, path: [&str; 2], there: &Queue, wanted: &Queue) -> Result<(), Failure> {
         let Some(options) = wanted.options.clone().map(QueueOptions::from) else { return Ok(()) };
-        let (old, new) = (there.options.clone().unwrap_or_default(), Options::from(options.clone()));
+        let old = there.options.clone().unwrap_or_default();
+        let new = Options::from(options.clone());
         if old.single_active != new.single_active {
             return Err(Failure::new(
                 "single-active cannot be changed",
@@ -376,7 +377,8 @@ impl Plan {
         if there.is_none() {
             self.add(&[name], Action::CreateUser, Vec::new());
         }
-        let (old, new) = (there.map(User::permissions).unwrap_or_default(), wanted.permissions());
+        let old = there.map(User::permissions).unwrap_or_default();
+        let new = wanted.permissions();
         for more in new.iter().filter(|one| !old.contains(one)) {
             self.add(&[name], Action::Grant(more.clone()), vec![format!("+ {}", grant::shown(more))]);
         }

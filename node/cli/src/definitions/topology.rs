@@ -53,7 +53,8 @@ section! {
 impl Exchange {
     pub(super) fn of(found: quorate_client::Exchange) -> Self {
         let quorate_client::Exchange { kind, auto_delete, internal, alternate, delays, labels, .. } = found;
-        let (r#type, alternate) = (kind.as_str().into(), alternate.unwrap_or_default());
+        let r#type = kind.as_str().into();
+        let alternate = alternate.unwrap_or_default();
         Self { r#type, auto_delete, internal, alternate, delays, labels }
     }
 
@@ -61,8 +62,11 @@ impl Exchange {
         let kind = given(self.r#type.as_str()).map_or(Ok(ExchangeKind::Direct), str::parse);
         let mut new =
             quorate_client::Exchange::new(name, kind.map_err(|why| Failure::usage(why, "correct it"))?);
-        (new.auto_delete, new.internal, new.delays) = (self.auto_delete, self.internal, self.delays);
-        (new.alternate, new.labels) = (given(self.alternate.clone()), self.labels.clone());
+        new.auto_delete = self.auto_delete;
+        new.internal = self.internal;
+        new.delays = self.delays;
+        new.alternate = given(self.alternate.clone());
+        new.labels = self.labels.clone();
         Ok(new)
     }
 }
@@ -78,8 +82,10 @@ impl From<quorate_client::Binding> for Binding {
 impl From<Binding> for quorate_client::Binding {
     fn from(written: Binding) -> Self {
         let mut new = Self::new(written.source, written.target, written.key);
-        (new.to_exchange, new.match_any) = (written.to_exchange, written.match_any);
-        (new.headers, new.labels) = (written.headers, written.labels);
+        new.to_exchange = written.to_exchange;
+        new.match_any = written.match_any;
+        new.headers = written.headers;
+        new.labels = written.labels;
         new
     }
 }
@@ -108,15 +114,21 @@ impl From<QueueOptions> for Options {
 
 impl From<Options> for QueueOptions {
     fn from(written: Options) -> Self {
-        let (mut new, mut limit) = (Self::default(), ReadyLimit::default());
-        (limit.zero_length, limit.zero_bytes) = (written.zero_length, written.zero_bytes);
+        let mut new = Self::default();
+        let mut limit = ReadyLimit::default();
+        limit.zero_length = written.zero_length;
+        limit.zero_bytes = written.zero_bytes;
         new.ready_limit = written.ready_limit.then_some(limit).or_else(|| given(limit));
-        (new.labels, new.auto_delete) = (written.labels, written.auto_delete);
-        (new.expires, new.single_active) =
-            (written.expires.and_then(|it| given(it.0)), written.single_active);
-        (new.max_priority, new.normal_priority) = (written.max_priority, written.normal_priority);
-        (new.key_header, new.id_header) = (written.key_header, written.id_header);
-        let (exchange, routing_key) = (written.dead_letter_exchange, written.dead_letter_routing_key);
+        new.labels = written.labels;
+        new.auto_delete = written.auto_delete;
+        new.expires = written.expires.and_then(|it| given(it.0));
+        new.single_active = written.single_active;
+        new.max_priority = written.max_priority;
+        new.normal_priority = written.normal_priority;
+        new.key_header = written.key_header;
+        new.id_header = written.id_header;
+        let exchange = written.dead_letter_exchange;
+        let routing_key = written.dead_letter_routing_key;
         new.dead_letter = (exchange.is_some() || routing_key.is_some())
             .then(|| DeadLetter { exchange: exchange.unwrap_or_default(), routing_key });
         new

@@ -48,16 +48,20 @@ pub(super) fn messages(
         };
         Ok((found.into_iter().map(stored).collect(), (next > 0).then_some(next)))
     };
-    let (mut next, mut in_a_row, mut damage) = (Some(1), 0, None);
+    let mut next = Some(1);
+    let mut in_a_row = 0;
+    let mut damage = None;
     while let Some(from) = next.filter(|_| in_a_row < UNREADABLE_MAX) {
         match page(from, PAGE_MAX).or_else(|_| page(from, 1)) {
             Ok((found, after)) => {
                 found.into_iter().try_for_each(|stored| print(split(namespace).1, stored))?;
-                (next, in_a_row) = (after, 0);
+                next = after;
+                in_a_row = 0;
             }
             Err(ReadError::Store(why)) => {
                 damage.get_or_insert((from, why));
-                (next, in_a_row) = (Some(from + 1), in_a_row + 1);
+                next = Some(from + 1);
+                in_a_row = in_a_row + 1;
             }
             Err(refused) => return Err(refused.into()),
         }

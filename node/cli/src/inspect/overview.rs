@@ -16,9 +16,13 @@ use crate::table::table;
 use crate::units::{bytes_for_people, rfc3339};
 
 pub(super) fn print(node: &Stopped, output: Format) -> Result<(), Failure> {
-    let (rows, identity) = (node.state.read(), &node.identity);
-    let (name, id, cluster_id) = (&identity.name, identity.node_id, hex(&identity.cluster_id));
-    let (first, last) = (node.log.first(), node.log.last().unwrap_or_default());
+    let rows = node.state.read();
+    let identity = &node.identity;
+    let name = &identity.name;
+    let id = identity.node_id;
+    let cluster_id = hex(&identity.cluster_id);
+    let first = node.log.first();
+    let last = node.log.last().unwrap_or_default();
     let committed = node.log.committed().max(node.state.flushed()).map_or(0, |id| id.index);
     let time = rfc3339(read::now_ms(&rows).map_err(ReadError::from)?);
     let mut in_transit = BTreeMap::<String, u64>::new();

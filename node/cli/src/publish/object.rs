@@ -37,10 +37,12 @@ pub(super) fn message(line: &[u8], given: Meta) -> Result<Message<Bytes>, String
         let problem = error.to_string(); // it ends in a place, whose line is the first of this one
         format!("not a JSON object: {}", problem.split(" at line ").next().unwrap_or_default())
     })?;
-    let (mut meta, mut body) = (given, None);
+    let mut meta = given;
+    let mut body = None;
     let is_timed = ["delay", "at"].iter().any(|name| object.get(*name).is_some_and(|value| !value.is_null()));
     if is_timed {
-        (meta.delay, meta.deliver_at) = (None, None);
+        meta.delay = None;
+        meta.deliver_at = None;
     }
     for (name, value) in &object {
         let text = || value.as_str().ok_or_else(|| format!("{name:?} is not a string"));

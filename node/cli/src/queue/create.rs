@@ -111,7 +111,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let is_declared = partitions == 0 && args.queue_options.declare(&client, &args.name, &new).await?;
     let queues = client.queues();
     let created = if partitions > 0 {
-        let (NewQueue { settings, default_subscription }, shards) = (new.clone(), args.shards.unwrap_or(0));
+        let NewQueue { settings, default_subscription } = new.clone();
+        let shards = args.shards.unwrap_or(0);
         let create =
             queues.create_partitioned(&args.name, partitions, shards, default_subscription, settings);
         partition::adding(&client, create).await

@@ -52,8 +52,9 @@ impl OptionFlags {
 
     fn options(&self) -> QueueOptions {
         let mut options = QueueOptions::default();
-        (options.labels, options.auto_delete, options.expires) =
-            (self.label.iter().cloned().collect(), self.auto_delete, self.expires);
+        options.labels = self.label.iter().cloned().collect();
+        options.auto_delete = self.auto_delete;
+        options.expires = self.expires;
         options.dead_letter =
             self.dead_letter_exchange.clone().map(|exchange| DeadLetter { exchange, routing_key: None });
         options
@@ -61,7 +62,8 @@ impl OptionFlags {
 
     /// Sets the options of a partitioned queue, which is created without them.
     pub(super) async fn add_to(&self, client: &Client, name: &str) -> Result<(), Failure> {
-        let (topology, options) = (client.topology(), self.options());
+        let topology = client.topology();
+        let options = self.options();
         if options == QueueOptions::default() {
             return Ok(());
         }
@@ -74,7 +76,8 @@ impl OptionFlags {
 
     /// Creates the queue if options are given. Returns whether it is new.
     pub(super) async fn declare(&self, client: &Client, name: &str, new: &NewQueue) -> Result<bool, Failure> {
-        let (topology, options) = (client.topology(), self.options());
+        let topology = client.topology();
+        let options = self.options();
         if options == QueueOptions::default() {
             return Ok(false);
         }
@@ -119,7 +122,8 @@ impl Extras {
     }
 
     pub(super) fn print(&self, frame: &mut Frame) -> Result<(), Failure> {
-        let (Self(options, bindings, limits), mut out) = (self, table(&["OPTION", "VALUE"]));
+        let Self(options, bindings, limits) = self;
+        let mut out = table(&["OPTION", "VALUE"]);
         let own = [
             ("auto-delete", options.auto_delete.then(|| "yes".into())),
             ("expires", options.expires.map(|after| humantime::format_duration(after).to_string())),

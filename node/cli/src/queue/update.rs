@@ -117,7 +117,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     }
     // Last, because the other options may remove what a partitioned queue cannot have.
     if let Some(partitions) = args.partitions.filter(|count| *count > 1) {
-        let (queues, shards) = (client.queues(), args.shards.unwrap_or(0));
+        let queues = client.queues();
+        let shards = args.shards.unwrap_or(0);
         partition::adding(&client, queues.repartition(&args.name, partitions, shards, args.remap_keys))
             .await?;
     }
@@ -134,7 +135,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 /// Whether the number of partitions rises. Refuses what is not allowed before anything is changed.
 async fn remaps(client: &Client, args: &Args) -> Result<bool, Failure> {
     let Some(wanted) = args.partitions else { return Ok(false) };
-    let (name, now) = (&args.name, client.queues().partitions(&args.name).await?.max(1));
+    let name = &args.name;
+    let now = client.queues().partitions(&args.name).await?.max(1);
     if wanted < now {
         return Err(Failure::new(
             format!("queue {name:?} has {now} partitions, and their number cannot be lowered"),

@@ -293,7 +293,8 @@ async fn ports(args: &Args, parts: &mut Components) -> Result<Vec<u16>, Failure>
         };
         return Ok((0..args.nodes).flat_map(of_node).collect());
     }
-    let (reserved, mut ports) = (Reserved::new(parts.transport.clone()), Vec::new());
+    let reserved = Reserved::new(parts.transport.clone());
+    let mut ports = Vec::new();
     for _ in 0..usize::from(args.nodes) * PORTS_USED {
         let addr = reserved.reserve().await;
         let addr = addr.map_err(|e| {

@@ -46,7 +46,8 @@ impl Fallback {
 
 impl Transport for Fallback {
     fn connect(&self, addr: String) -> BoxFuture<'static, io::Result<BoxedIo>> {
-        let (fallback, mut own) = (self.of(&addr), self.inner.connect(addr));
+        let fallback = self.of(&addr);
+        let mut own = self.inner.connect(addr);
         let Some(fallback) = fallback else { return own };
         let inner = self.inner.clone();
         // Only the own address's error is returned: a refusal starts an election, and a Service without

@@ -50,11 +50,13 @@ impl Process for Recent {
 
 /// Settings name the files of secrets. Only a URL can hold one itself: before its host, or in its query.
 fn without_credentials(text: &str) -> String {
-    let (mut clean, mut rest) = (String::with_capacity(text.len()), text);
+    let mut clean = String::with_capacity(text.len());
+    let mut rest = text;
     while let Some((before, after)) = rest.split_once("://") {
         let end = after.find(|c: char| c.is_whitespace() || c == '"').unwrap_or(after.len());
         let url = &after[..end];
-        let (from, to) = (url.rfind('@').unwrap_or(0), url.find('?').map_or(end, |at| at + 1));
+        let from = url.rfind('@').unwrap_or(0);
+        let to = url.find('?').map_or(end, |at| at + 1);
         let hidden = |is_hidden| if is_hidden { "***" } else { "" };
         clean.extend([before, "://", hidden(from > 0), url.get(from..to).unwrap_or(""), hidden(to < end)]);
         rest = &after[end..];

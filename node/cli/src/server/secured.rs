@@ -30,7 +30,8 @@ pub(super) struct Secured {
 impl Secured {
     /// Makes what is not there yet. `secret` is random.
     pub(super) fn prepare(dir: &Path, secret: [u8; 32]) -> Result<Self, Failure> {
-        let (certificates, token_file) = (dir.join("tls"), dir.join("admin.token"));
+        let certificates = dir.join("tls");
+        let token_file = dir.join("admin.token");
         if !certificates.join("ca.crt").exists() {
             tls::make_authority(&certificates, "dev", DAYS)?;
         }
@@ -51,14 +52,16 @@ impl Secured {
 
     /// Has a node encrypt its connections, and admit nobody but the administrator.
     pub(super) fn apply(&self, config: &mut Config, host: IpAddr) -> Result<(), Failure> {
-        let (mut stem, mut hosts) = (config.name.clone(), HOSTS.map(str::to_owned).to_vec());
+        let mut stem = config.name.clone();
+        let mut hosts = HOSTS.map(str::to_owned).to_vec();
         // A certificate from an earlier start does not name this address.
         if !hosts.contains(&host.to_string()) {
             stem = format!("{stem}-{host}").replace([':', '.'], "-");
             hosts.push(host.to_string());
         }
         let file = |name: &str| self.certificates.join(name);
-        let (cert, key) = (file(&format!("{stem}.crt")), file(&format!("{stem}.key")));
+        let cert = file(&format!("{stem}.crt"));
+        let key = file(&format!("{stem}.key"));
         if !cert.exists() {
             tls::sign(&self.certificates, (&stem, std::slice::from_ref(&config.name)), Some(&hosts), DAYS)?;
         }

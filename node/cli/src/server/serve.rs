@@ -34,7 +34,8 @@ const LETS_GO_WITHIN: Duration = Duration::from_secs(5);
 
 /// Serves until SIGTERM or SIGINT.
 pub async fn run(mut args: Args) -> Result<(), Failure> {
-    let (print_config, first) = (args.print_config, args.first.take());
+    let print_config = args.print_config;
+    let first = args.first.take();
     let gather = move || Settings::gather(args.flags(), args.config.as_deref());
     let settings = first.unwrap_or_else(&gather).map_err(wrong)?;
     if print_config {
@@ -182,7 +183,8 @@ async fn once_let_go<T>(attempt: impl AsyncFn() -> Result<T, StartError>) -> Res
 /// Lets a node have as many connections of clients as it was told, and as the system gives it descriptors
 /// for. `nodes` share them.
 pub(super) fn fit_descriptors(config: &mut Config, nodes: u64) {
-    let (wanted, all) = (config.client_connections_max, descriptors::raise());
+    let wanted = config.client_connections_max;
+    let all = descriptors::raise();
     config.client_connections_max = descriptors::for_clients(wanted, all, nodes);
     let client_connections_max = config.client_connections_max;
     config.spare_descriptors = descriptors::for_clients(usize::MAX, all, nodes) - client_connections_max;

@@ -26,7 +26,8 @@ pub(super) struct NodeStop {
 impl NodeStop {
     /// `reload` is called at each SIGHUP.
     pub(super) async fn listen(reload: impl Fn() + Send + Sync + 'static) -> Result<Self, Failure> {
-        let (asked, (report, listening)) = (CancellationToken::new(), oneshot::channel());
+        let asked = CancellationToken::new();
+        let (report, listening) = oneshot::channel();
         let stop = Self { asked: asked.clone() };
         let hear = async move {
             match Stop::listen().and_then(|stop| Ok((stop, listen(SignalKind::hangup())?))) {

@@ -172,7 +172,8 @@ fn show(
     limits: Map<String, Value>,
     frame: &mut Frame,
 ) -> Result<(), Failure> {
-    let (stat, mut all) = (&figures.total(), to_json(sub));
+    let stat = &figures.total();
+    let mut all = to_json(sub);
     all["stat"] = figures.to_json();
     limits.into_iter().for_each(|(name, value)| all[name] = value);
     if frame.format == Format::Json {

@@ -83,7 +83,8 @@ impl Exception {
 
     /// The method that closes a channel, or with channel 0 the connection.
     pub(crate) fn close(&self, channel: u16) -> AMQPClass {
-        let (reply_code, reply_text) = (self.code.0, short(&self.to_string()));
+        let reply_code = self.code.0;
+        let reply_text = short(&self.to_string());
         let (class_id, method_id) = self.cause.unwrap_or_default();
         match channel {
             0 => AMQPClass::Connection(connection::AMQPMethod::Close(connection::Close {

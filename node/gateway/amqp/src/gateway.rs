@@ -68,8 +68,8 @@ impl Gateway {
         if self.connections.len() < self.connections_max {
             return drop(self.connections.spawn(connection::serve(Arc::clone(&self.host), io)));
         }
-        let (why, mut refusal) =
-            (format!("node connection limit ({}) is reached", self.connections_max), Vec::new());
+        let why = format!("node connection limit ({}) is reached", self.connections_max);
+        let mut refusal = Vec::new();
         frame::put_method(&mut refusal, 0, &NOT_ALLOWED.with(why).close(0));
         // Closing a socket with unread bytes would discard the refusal.
         if self.refusals.len() < REFUSALS_MAX {

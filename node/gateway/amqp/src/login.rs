@@ -67,8 +67,8 @@ impl Logins {
     }
 
     fn builder(&self, credentials: &Credentials) -> ClientBuilder {
-        let (Credentials { user, secret }, builder) =
-            (credentials, (self.builder)().timeout(CLUSTER_TIMEOUT));
+        let Credentials { user, secret } = credentials;
+        let builder = (self.builder)().timeout(CLUSTER_TIMEOUT);
         if credentials.is_token() { builder.token(secret) } else { builder.password(user, secret) }
     }
 

@@ -162,7 +162,8 @@ impl Partitions<'_> {
     /// A partition of a topic that this node leads.
     pub(crate) async fn find(&mut self, topic: &str, partition: i32) -> Result<(Context, LogInfo), Fault> {
         self.caller.spend(1).await?;
-        let (service, Login { namespace, credentials, .. }) = (self.caller.service(), &*self.caller.login);
+        let service = self.caller.service();
+        let Login { namespace, credentials, .. } = &*self.caller.login;
         let partition =
             u32::try_from(partition).ok().filter(|it| *it < PARTITIONS_MAX && crate::topics::is_name(topic));
         let partition = partition.ok_or(Code::UnknownTopicOrPartition)?;

@@ -68,8 +68,10 @@ pub(crate) struct Shared {
 impl Gateway {
     /// Serves the node's Kafka ports, if it has any.
     pub fn start(node: &Node, config: Config) -> Option<Self> {
-        let (ports, service) = (node.take_kafka_ports(), node.service().clone());
-        let (addr, stop) = (ports.first()?.advertised.clone(), service.until_stopping());
+        let ports = node.take_kafka_ports();
+        let service = node.service().clone();
+        let addr = ports.first()?.advertised.clone();
+        let stop = service.until_stopping();
         let shared = Arc::new(Shared {
             service,
             config,

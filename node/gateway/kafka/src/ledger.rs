@@ -62,12 +62,15 @@ pub(crate) async fn states<T: prost::Message + Default>(
     prefix: &str,
     mut each: impl FnMut(Place, T),
 ) -> Result<u64, Fault> {
-    let (mut place, mut bytes, mut missing) = (Place::default(), Vec::new(), 0);
+    let mut place = Place::default();
+    let mut bytes = Vec::new();
+    let mut missing = 0;
     scan(service, context, prefix, |KvEntry { key, version, value, .. }| {
         let Some((parts, part)) = value.split_first() else { return };
         if let Some(prefix) = key.strip_suffix("00") {
             place = Place { prefix: prefix.into(), version, parts: usize::from(*parts) };
-            (bytes, missing) = (Vec::new(), place.parts);
+            bytes = Vec::new();
+            missing = place.parts;
         }
         bytes.extend_from_slice(part);
         missing = missing.wrapping_sub(1);
@@ -120,7 +123,8 @@ impl Place {
                 format!("its state exceeds {STATE_BYTES_MAX} bytes"),
             ));
         }
-        let (count, mut parts) = (state.len().div_ceil(PART_BYTES), state.chunks(PART_BYTES));
+        let count = state.len().div_ceil(PART_BYTES);
+        let mut parts = state.chunks(PART_BYTES);
         write.puts.extend((0..count.max(self.parts).max(1)).map(|nth| {
             let key = format!("{}{nth:02}", self.prefix);
             match parts.next() {
@@ -133,7 +137,8 @@ impl Place {
         write.requires.push(self.unchanged());
         write.needs_space = self.version == 0;
         let version = service.write_ledger(context, write).await?;
-        (self.version, self.parts) = (if count == 0 { 0 } else { version }, count);
+        self.version = if count == 0 { 0 } else { version };
+        self.parts = count;
         Ok(())
     }
 }

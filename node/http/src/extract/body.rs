@@ -77,7 +77,8 @@ impl<const MAX: usize> FromRequest<Node> for RawBody<MAX> {
         let mut reserved = length.unwrap_or(SHORT_BYTES_MAX);
         let mut memory = if reserved > 0 { Some(reserve(reserved).await?) } else { None };
         let mut bytes = BytesMut::with_capacity(length.unwrap_or(0));
-        let (mut chunks, begun) = (body.into_data_stream(), Instant::now());
+        let mut chunks = body.into_data_stream();
+        let begun = Instant::now();
         loop {
             // Only bytes that have arrived earn time, so a stalled sender is cut off early.
             let deadline =

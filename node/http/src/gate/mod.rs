@@ -78,7 +78,8 @@ impl Gate {
         let method = if request.method() == Method::HEAD { "GET" } else { request.method().as_str() };
         let accepts = self.operations.get(path).and_then(|all| all.get(&method.to_ascii_lowercase()));
         let target = target::of(path, request.uri())?;
-        let (is_local, shard) = (target == Target::Node, self.node.service.shard_for(&target));
+        let is_local = target == Target::Node;
+        let shard = self.node.service.shard_for(&target);
         if let Some(accepts) = accepts {
             accepts.check(&request)?;
             accepts.check_body(&mut request).await?;

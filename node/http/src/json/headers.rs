@@ -54,7 +54,8 @@ impl Serialize for Headers {
 
 impl<'de> Deserialize<'de> for Headers {
     fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
-        let (mut headers, mut name_bytes) = (Vec::new(), 0);
+        let mut headers = Vec::new();
+        let mut name_bytes = 0;
         for (name, Values(values)) in bounded::members::<_, _, HEADERS_PARSED_MAX>(input)? {
             for value in values {
                 let (name, value) = match name.strip_suffix(BASE64) {

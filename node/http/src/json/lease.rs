@@ -41,7 +41,8 @@ impl Lease {
         let (source, position) = rest.rsplit_once(':')?;
         let (queue, subscription) = source.rsplit_once('/').unwrap_or((source, "default"));
         let (subscription, partition) = partitions::split(subscription);
-        let (position, token) = (position.parse().ok()?, token.parse().ok()?);
+        let position = position.parse().ok()?;
+        let token = token.parse().ok()?;
         Some(Self { queue: queue.into(), subscription: subscription.into(), partition, position, token })
     }
 }

@@ -86,7 +86,9 @@ impl NewMessage {
 
 /// A JSON value as a body. `RawValue` has no limit on nesting, and consumers' parsers do.
 pub fn json_body(field: &str, json: &RawValue) -> Result<Bytes> {
-    let (mut depth, mut in_string, mut is_escaped) = (0, false, false);
+    let mut depth = 0;
+    let mut in_string = false;
+    let mut is_escaped = false;
     for byte in json.get().bytes() {
         match (byte, in_string) {
             _ if is_escaped => is_escaped = false,
@@ -143,7 +145,8 @@ pub struct Content {
 
 impl From<message::Message> for Content {
     fn from(message: message::Message) -> Self {
-        let ((body, body_base64), (key, key_base64)) = (text_or_base64(&message.body), key_out(&message.key));
+        let (body, body_base64) = text_or_base64(&message.body);
+        let (key, key_base64) = key_out(&message.key);
         Self {
             body,
             body_base64,

@@ -52,7 +52,8 @@ pub struct Progress {
 }
 
 pub fn progress(source: (&str, &str), partition: Option<u32>, peeked: Peeked) -> Progress {
-    let (queue, subscription) = (source.0.into(), source.1.into());
+    let queue = source.0.into();
+    let subscription = source.1.into();
     let lease = Lease { queue, subscription, partition, position: peeked.position, token: peeked.token };
     let failures = peeked.failures.into_iter();
     Progress {

@@ -143,7 +143,8 @@ impl Ask {
 
     /// A partition's answer. No content is `null`.
     pub fn get<T: DeserializeOwned>(&self, partition: u32) -> BoxFuture<'static, Result<T>> {
-        let (sent, deadline) = (self.send(partition), self.deadline);
+        let sent = self.send(partition);
+        let deadline = self.deadline;
         Box::pin(async move { read(sent.await?, deadline).await })
     }
 
@@ -177,7 +178,8 @@ impl Ask {
         let late = if self.method == Method::GET { Reason::NoQuorum } else { Reason::Unknown };
         let mut request = Request::new(Body::from(self.body));
         *request.uri_mut() = format!("{}?{query}", self.path).parse().map_err(Problem::internal)?;
-        (*request.method_mut(), *request.headers_mut()) = (self.method, self.headers);
+        *request.method_mut() = self.method;
+        *request.headers_mut() = self.headers;
         if let Some(connection) = self.connection {
             request.extensions_mut().insert(connection);
         }

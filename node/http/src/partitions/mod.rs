@@ -69,7 +69,8 @@ impl Partial {
 
 /// The results of a change in every partition. If one fails, the others are still changed.
 pub async fn changed<T>(mut answers: BoxStream<'_, (u32, Result<T>)>) -> Result<Vec<T>> {
-    let (mut done, mut failed) = (Vec::new(), None);
+    let mut done = Vec::new();
+    let mut failed = None;
     while let Some((_, answer)) = answers.next().await {
         match answer {
             Ok(one) => done.push(one),

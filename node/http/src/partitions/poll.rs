@@ -110,7 +110,9 @@ pub async fn receive(
 impl Poll {
     /// Tries each partition once.
     async fn sweep(&mut self, first: u32) -> Result<Option<Response>> {
-        let (look, partitions, mut slow) = (self.look.clone(), self.partitions, Vec::new());
+        let look = self.look.clone();
+        let partitions = self.partitions;
+        let mut slow = Vec::new();
         // Tasks, because a look that is not polled could hold up the link that the receive needs.
         let start = move |step| {
             let partition = (first + step) % partitions;
@@ -141,7 +143,9 @@ impl Poll {
 
     /// Waits at all partitions, until the deadline.
     async fn watch(&mut self) -> Result<Option<Response>> {
-        let (look, deadline, mut looks) = (self.look.clone(), self.deadline, JoinSet::new());
+        let look = self.look.clone();
+        let deadline = self.deadline;
+        let mut looks = JoinSet::new();
         let wait = move |partition, pause: Duration, tried: Option<Mark>| {
             let look = tried.into_iter().fold(look.clone(), |look, mark| look.with("tried", mark));
             async move {
@@ -209,8 +213,11 @@ pub(super) async fn ready(
 ) -> Result<Json<Option<Mark>>> {
     Refusal::unless_at_most("wait_ms", wait_ms, WAIT_MS_MAX, "ms")?;
     let _counted = if wait_ms > 0 { caller.count_connection()? } else { Vec::new() };
-    let (service, context, begun) = (caller.service(), &caller.context, Instant::now());
-    let (stopping, deadline) = (service.until_stopping(), begun + Duration::from_millis(wait_ms));
+    let service = caller.service();
+    let context = &caller.context;
+    let begun = Instant::now();
+    let stopping = service.until_stopping();
+    let deadline = begun + Duration::from_millis(wait_ms);
     loop {
         let (stat, _) = service.stat(context, &queue, name.clone()).await?;
         let counts = [stat.ready, stat.leased, stat.length, stat.published, stat.counts.failed];

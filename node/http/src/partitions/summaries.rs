@@ -93,7 +93,9 @@ pub async fn partitioned(caller: &Caller, after: &str, last: Option<&str>) -> Re
 
 /// With the statistics of the context's partition. Also returns whether there may be more.
 async fn page(caller: &Caller, context: &Context, wanted: &Selection<'_>) -> Result<(Vec<Summary>, bool)> {
-    let (rates, mut page, mut count) = (caller.service().current_rates(context), Vec::new(), 0);
+    let rates = caller.service().current_rates(context);
+    let mut page = Vec::new();
+    let mut count = 0;
     let add = |queue: QueueSummary| {
         if (wanted.names)(&queue.name) {
             count += queue.subs.len();
@@ -166,7 +168,8 @@ impl Summary {
     fn add(&mut self, part: &Sub) {
         if let Ok(at) = self.subs.binary_search_by(|sub| sub.name.cmp(&part.name)) {
             let sub = &mut self.subs[at];
-            (sub.stats, sub.unseen) = (sub.stats.plus(part.stats), sub.unseen + part.unseen);
+            sub.stats = sub.stats.plus(part.stats);
+            sub.unseen = sub.unseen + part.unseen;
         }
     }
 }

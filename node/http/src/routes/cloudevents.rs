@@ -107,7 +107,8 @@ fn unquoted(value: &[u8]) -> Vec<u8> {
 }
 
 fn structured(Structured(members): Structured<'_>) -> Result<Message> {
-    let (mut attributes, mut data) = (BTreeMap::new(), None);
+    let mut attributes = BTreeMap::new();
+    let mut data = None;
     for (name, value) in members {
         let text = match value.get().as_bytes().first() {
             _ if name == "data" => {

@@ -101,7 +101,8 @@ fn member(
 #[cfg_attr(test, utoipa::path(get, path = "/v1/cluster", tag = "cluster",
     responses((status = OK, description = "The status.", body = Cluster))))]
 async fn cluster_status(caller: Caller) -> Result<Json<Cluster>> {
-    let (service, context) = (caller.service(), &caller.context);
+    let service = caller.service();
+    let context = &caller.context;
     let members: Vec<Member> = service.accounts(context).await?.into_iter().map(member).collect();
     let known = service.members(context, FIRST).await?;
     let name_of = |id| members.iter().find(|member| member.id == id).map(|member| member.name.clone());
@@ -231,8 +232,10 @@ struct AuditLog {
 #[cfg_attr(test, utoipa::path(get, path = "/v1/audit", tag = "users", params(AuditQuery, OfShard),
     responses((status = OK, description = "Oldest first.", body = AuditLog))))]
 async fn audit_log(caller: Caller, _: Query<OfShard>, Query(query): Query<AuditQuery>) -> Result<Response> {
-    let (since_ms, user) = (query.since.map_or(0, |time| time.0), query.user.unwrap_or_default());
-    let (from, limit) = (query.from.unwrap_or(0), query.limit.unwrap_or(0));
+    let since_ms = query.since.map_or(0, |time| time.0);
+    let user = query.user.unwrap_or_default();
+    let from = query.from.unwrap_or(0);
+    let limit = query.limit.unwrap_or(0);
     let found = caller.service().acts(&caller.context, since_ms, &user, from, limit).await?;
     let shown = |(number, recorded): (u64, Recorded)| {
         let action = kebab_case(recorded.act());

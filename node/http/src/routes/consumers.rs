@@ -65,7 +65,8 @@ async fn of(caller: &Caller, queue: &str, subscription: &str) -> Result<Vec<Cons
             Outcome::Partitioned(partitions) => partitions,
         };
     let path = format!("/v1/queues/{}/subscriptions/{}/consumers", escape(queue), escape(subscription));
-    let (mut answers, mut all) = (caller.ask(Method::GET, path).each::<Consumers>(0..partitions), Vec::new());
+    let mut answers = caller.ask(Method::GET, path).each::<Consumers>(0..partitions);
+    let mut all = Vec::new();
     while let Some((_, answer)) = answers.next().await {
         all.extend(answer?.consumers);
     }
@@ -76,7 +77,9 @@ async fn of(caller: &Caller, queue: &str, subscription: &str) -> Result<Vec<Cons
 #[cfg_attr(test, utoipa::path(get, path = "/v1/consumers", tag = "subscriptions", params(After),
     responses((status = OK, description = "By queue.", body = Consumers))))]
 async fn list_consumers(caller: Caller, Query(After { after }): Query<After>) -> Result<Response> {
-    let (mut sources, mut count, mut next) = (Vec::new(), 0, None);
+    let mut sources = Vec::new();
+    let mut count = 0;
+    let mut next = None;
     let mut add = |Summary { name, subs, .. }| {
         for sub in subs.into_iter().filter(|sub| sub.stats.consumers > 0) {
             count += sub.stats.consumers;

@@ -177,7 +177,8 @@ fn obstacle(found: Found) -> Obstacle {
 #[cfg_attr(test, utoipa::path(get, path = "/v1/queues/{queue}/subscriptions/{subscription}/explain", tag = "subscriptions",
     responses((status = OK, description = "Up to 100 keys and consumers are examined.", body = Explanation))))]
 async fn explain(caller: Caller, Path((queue, subscription)): Source) -> Result<Response> {
-    let (service, context) = (caller.service(), &caller.context);
+    let service = caller.service();
+    let context = &caller.context;
     let mut obstacles = match Outcome::of(service.explain(context, &queue, &subscription).await)? {
         Outcome::Done((found, _)) => found.into_iter().map(obstacle).collect(),
         Outcome::Partitioned(partitions) => Box::pin(of_all_partitions(&caller, partitions)).await?,
@@ -200,7 +201,8 @@ async fn of_all_partitions(caller: &Caller, partitions: u32) -> Result<Vec<Obsta
     let mut ranked = Vec::new();
     // What may hold for the queue as a whole, and in how many partitions it does.
     let mut common = [(Kind::Paused, 0), (Kind::NoConsumer, 0), (Kind::Empty, 0)];
-    let (mut answers, mut answered) = (caller.again().each::<Explanation>(0..partitions), 0);
+    let mut answers = caller.again().each::<Explanation>(0..partitions);
+    let mut answered = 0;
     while let Some((partition, answer)) = answers.next().await {
         let Some(Explanation { obstacles }) = Partial::YES.accept(answer)? else {
             ranked.push((

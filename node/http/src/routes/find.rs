@@ -82,7 +82,8 @@ async fn find_messages(
     if text.is_empty() {
         return Err(Problem::field("text", "must not be empty"));
     }
-    let (after, service) = (after.unwrap_or_default(), caller.service());
+    let after = after.unwrap_or_default();
+    let service = caller.service();
     let ((found, next), queues) = match Outcome::of(service.find(&caller.context, &text, &after).await)? {
         Outcome::Done(page) => (page, BTreeMap::new()),
         Outcome::Partitioned(_) => {

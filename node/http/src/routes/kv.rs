@@ -68,7 +68,8 @@ struct Entries {
 #[cfg_attr(test, utoipa::path(get, path = "/v1/kv", tag = "kv", params(KeysQuery),
     responses((status = OK, description = "Sorted by key.", body = Entries))))]
 async fn list_keys(caller: Caller, Query(query): Query<KeysQuery>) -> Result<Response> {
-    let (prefix, after) = (query.prefix.unwrap_or_default(), query.after.unwrap_or_default());
+    let prefix = query.prefix.unwrap_or_default();
+    let after = query.after.unwrap_or_default();
     let page = caller.service().list_keys(&caller.context, &prefix, &after, query.limit.unwrap_or(0));
     let ((found, more), _) = page.await?;
     caller.large(&Entries { entries: found.into_iter().map(shown).collect(), more })
@@ -129,7 +130,8 @@ async fn get_key(
     Query(watch): Query<Watch>,
     headers: HeaderMap,
 ) -> Result<Response> {
-    let (version, wait_ms) = (watch.version.unwrap_or(0), watch.wait_ms.unwrap_or(0));
+    let version = watch.version.unwrap_or(0);
+    let wait_ms = watch.wait_ms.unwrap_or(0);
     let _counted = if wait_ms > 0 { caller.count_connection()? } else { Vec::new() };
     let (found, _) = caller.service().await_key(&caller.context, key.clone(), version, wait_ms).await?;
     let found =

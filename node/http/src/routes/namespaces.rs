@@ -151,7 +151,9 @@ async fn put_namespace(
     if partitions.is_some() {
         return Err(Problem::field("partitions", "can only be set when the namespace is created"));
     }
-    let (service, context, name) = (caller.service(), &caller.context, &name);
+    let service = caller.service();
+    let context = &caller.context;
+    let name = &name;
     with_any(
         tags,
         |tag| async move { Ok(service.update_namespace(context, name, quotas, tag.number).await?) },

@@ -130,7 +130,8 @@ async fn list_queues(
 ) -> Result<Response> {
     let limit = query.limit.filter(|limit| *limit > 0).unwrap_or(QUEUES_DEFAULT);
     Refusal::unless_at_most("limit", limit, QUEUES_MAX, "")?;
-    let (text, sort) = (query.contains.unwrap_or_default().to_lowercase(), query.sort.unwrap_or_default());
+    let text = query.contains.unwrap_or_default().to_lowercase();
+    let sort = query.sort.unwrap_or_default();
     let mut queues = Vec::new();
     // The sort is stable, so equal queues stay in order of name. One more shows that there are more.
     let keep_best = |queues: &mut Vec<QueueRow>| {
@@ -224,7 +225,8 @@ async fn overview(caller: Caller, Query(partial): Query<Partial>) -> Result<Json
         for sub in &queue.subs {
             let stats = sub.stats;
             if let Some(trouble) = Trouble::of(sub.paused, &stats) {
-                let (queue, subscription) = (queue.name.clone(), sub.name.clone());
+                let queue = queue.name.clone();
+                let subscription = sub.name.clone();
                 all.attention.push(Attention { queue, subscription, trouble, stats });
                 all.attention_total += 1;
             }
@@ -232,7 +234,8 @@ async fn overview(caller: Caller, Query(partial): Query<Partial>) -> Result<Json
         if all.attention.len() > 4 * ATTENTION_MAX {
             keep_worst(&mut all.attention);
         }
-        (all.queues, all.totals) = (all.queues + 1, all.totals.plus(row(queue).stats));
+        all.queues = all.queues + 1;
+        all.totals = all.totals.plus(row(queue).stats);
         true
     };
     summaries::walk((&caller, &caller.context), Selection::after(String::new()), partial, &mut add).await?;

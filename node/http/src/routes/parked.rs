@@ -189,7 +189,8 @@ async fn unpark(
         Outcome::Partitioned(partitions) => partitions,
     };
     given.per_second = given.per_second.div_ceil(partitions);
-    let (ask, is_dry) = (caller.again(), given.dry_run);
+    let ask = caller.again();
+    let is_dry = given.dry_run;
     let each = move |partition| -> futures::future::BoxFuture<'static, _> {
         Box::pin(unpark_to_the_end(ask.clone(), given.clone(), partition))
     };
@@ -232,7 +233,8 @@ async fn unpark_here(
     given: UnparkRequest,
     action: Action,
 ) -> Result<Unparked> {
-    let (mut selector, service) = (selector(&given)?, caller.service());
+    let mut selector = selector(&given)?;
+    let service = caller.service();
     let UnparkRequest { reason, kind, positions, per_second, dry_run, resume, .. } = given;
     let scans = reason.is_some() || kind.is_some() || positions.is_some();
     if scans && per_second != 0 {

@@ -121,7 +121,8 @@ async fn add_partitions(
     Path(name): Path<String>,
     JsonBody(wanted): JsonBody<NewPartitions>,
 ) -> Result<Json<PartitionCount>> {
-    let (service, deadline) = (caller.service(), Instant::now() + ADDING_TIME_MAX);
+    let service = caller.service();
+    let deadline = Instant::now() + ADDING_TIME_MAX;
     loop {
         let partitions =
             service.add_partitions(&caller.context, &name, wanted.partitions, wanted.shards).await?;

@@ -121,8 +121,10 @@ async fn put_queue(
     headers: HeaderMap,
     JsonBody(given): JsonBody<QueueSettings>,
 ) -> Result<(StatusCode, Response)> {
-    let (partitions, shards) = (given.partitions, given.shards.unwrap_or(0));
-    let (delivery, (queue, routes)) = (given.delivery(), given.queue());
+    let partitions = given.partitions;
+    let shards = given.shards.unwrap_or(0);
+    let delivery = given.delivery();
+    let (queue, routes) = given.queue();
     let is_new = match if_match(&headers)? {
         Some(_) if delivery != Default::default() => {
             let problem =
@@ -141,7 +143,8 @@ async fn put_queue(
             false
         }
         None => {
-            let ((settings, filter, forward), name) = (delivery, name.clone());
+            let (settings, filter, forward) = delivery;
+            let name = name.clone();
             let create =
                 CreateQueue { name, settings, queue, filter, routes, forward, ..CreateQueue::default() };
             let partitions = partitions.unwrap_or(0);

@@ -92,13 +92,16 @@ async fn read(
 
 async fn page(caller: &Caller, queue: &str, mut start: Start, count: u64) -> Result<MessagePage> {
     Refusal::unless_at_most("count", count, PAGE_MAX.into(), "")?;
-    let (mut all, mut bytes) = (MessagePage::default(), 0);
+    let mut all = MessagePage::default();
+    let mut bytes = 0;
     for _ in 0..READS_MAX {
         // Many requests can wait here at once, each with its earlier pages.
         let _earlier = respond::reserve(caller.service(), &caller.context, bytes)?;
         let left = count - all.messages.len() as u64;
         let part = caller.service().read_page(&caller.context, queue, &start.0, left).await?;
-        (all.next, all.more, start) = (part.next, part.next < part.end, Start::position(part.next));
+        all.next = part.next;
+        all.more = part.next < part.end;
+        start = Start::position(part.next);
         all.missing.extend(part.missing.into_iter().map(|(from, to)| Missing { from, to }));
         for stored in part.messages {
             bytes += stored.message.len();

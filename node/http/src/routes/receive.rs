@@ -97,10 +97,12 @@ async fn receive_from(
     JsonBody(ReceiveRequest { count, wait_ms, lease_ms, consumer }): JsonBody<ReceiveRequest>,
 ) -> Result<Response> {
     let _counted = caller.count_connection()?;
-    let ((queue, subscription), name) = (source.clone(), consumer.unwrap_or_else(|| "http".into()));
+    let (queue, subscription) = source.clone();
+    let name = consumer.unwrap_or_else(|| "http".into());
     let wanted =
         Receive { queue, subscription, count, wait_ms, lease_ms, name: name.clone(), ..Receive::default() };
-    let (partition, of) = (caller.partition(), source.clone());
+    let partition = caller.partition();
+    let of = source.clone();
     let encode = Box::new(move |received: &Received| {
         let json = deliveries(&of, partition, received).ok().and_then(|all| serde_json::to_vec(&all).ok());
         json.map(Into::into)

@@ -75,8 +75,10 @@ fn shown(stored: schedules::Schedule) -> Result<Schedule> {
         problem,
         paused,
     } = stored;
-    let (next_at, last_at) = (Time::unless_zero(next_ms), Time::unless_zero(last_ms));
-    let (message, problem) = (decode(message)?.into(), unless_default(problem));
+    let next_at = Time::unless_zero(next_ms);
+    let last_at = Time::unless_zero(last_ms);
+    let message = decode(message)?.into();
+    let problem = unless_default(problem);
     Ok(Schedule { name, cron, time_zone, queue, message, skip_missed, next_at, last_at, problem, paused })
 }
 

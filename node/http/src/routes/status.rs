@@ -92,7 +92,8 @@ async fn message_status(
     Path((queue, id)): Path<(String, String)>,
     Query(StatusQuery { subscription, wait_ms }): Query<StatusQuery>,
 ) -> Result<Response> {
-    let (source, wait_ms) = ((&*queue, subscription.as_deref().unwrap_or("default")), wait_ms.unwrap_or(0));
+    let source = (&*queue, subscription.as_deref().unwrap_or("default"));
+    let wait_ms = wait_ms.unwrap_or(0);
     let _counted = if wait_ms > 0 { caller.count_connection()? } else { Vec::new() };
     let found =
         match Outcome::of(caller.service().message_status(&caller.context, source, &id, wait_ms).await)? {

@@ -77,7 +77,8 @@ struct PartitionStats {
 impl Subscription {
     /// Turns the subscription of partition 0 into the start of a sum.
     pub fn begin_sum(&mut self) {
-        (self.first_position, self.last_position) = (None, 0);
+        self.first_position = None;
+        self.last_position = 0;
         self.by_partition = Some(vec![PartitionStats { partition: 0, stats: Some(self.stats) }]);
     }
 
@@ -178,14 +179,15 @@ async fn put_subscription(
     headers: HeaderMap,
     JsonBody(given): JsonBody<SubscriptionSettings>,
 ) -> Result<(StatusCode, Response)> {
-    let ((queue, name), (settings, filter, forward)) = (source.clone(), given.delivery());
+    let (queue, name) = source.clone();
+    let (settings, filter, forward) = given.delivery();
     let is_new = match if_match(&headers)? {
         Some(_) if given.start.is_some() => {
             return Err(Problem::field("start", "applies only to a new subscription; use seek"));
         }
         Some(tags) => {
-            let (new, caller) =
-                (&UpdateSub { queue, name, settings, filter, forward, ..UpdateSub::default() }, &caller);
+            let new = &UpdateSub { queue, name, settings, filter, forward, ..UpdateSub::default() };
+            let caller = &caller;
             with_any(tags, |tag| async move {
                 Ok(caller
                     .service()

@@ -234,7 +234,8 @@ type Batch = (String, Vec<Bytes>);
 
 /// Adjacent messages for one queue form a batch. Also returns the index of each batch's first message.
 fn batches(all: Vec<PublishTo>) -> Result<(Vec<Batch>, Vec<usize>)> {
-    let (mut batches, mut first_indexes) = (Vec::<Batch>::new(), Vec::new());
+    let mut batches = Vec::<Batch>::new();
+    let mut first_indexes = Vec::new();
     for (index, PublishTo { queue, message }) in all.into_iter().enumerate() {
         queue.as_ref().map_or(Ok(()), |queue| check_queue_name("queue", queue))?;
         let message = encode(&message.into_stored()?);

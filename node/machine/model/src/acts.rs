@@ -15,7 +15,10 @@ impl Naive {
         }
         let Some((act, namespace, subject)) = what(op) else { return };
         let is_told = !matches!(op, Op::RecordAudit(note) if !note.done);
-        let (time_ms, by, act, done) = (self.now_ms, by.clone(), act.into(), is_told && outcome.is_ok());
+        let time_ms = self.now_ms;
+        let by = by.clone();
+        let act = act.into();
+        let done = is_told && outcome.is_ok();
         self.acts.push(Recorded { time_ms, by, act, namespace, subject, done });
     }
 }

@@ -96,7 +96,8 @@ impl Sub {
                 && let Some((position, consumer)) = self.next_within_limits(sizes, consumers)
             {
                 self.give(position, consumer, now_ms, effects);
-                (self.served_last, *left) = (consumer, *left - 1);
+                self.served_last = consumer;
+                *left = *left - 1;
             }
             return;
         }
@@ -138,7 +139,8 @@ impl Sub {
     fn next_within_limits(&self, sizes: &Sizes, consumers: &[Credited]) -> Option<(u64, u64)> {
         let allowed = self.on_offer().into_iter().filter(|position| self.allows(*position));
         let position = allowed.min_by_key(|position| !self.row(*position).is_suspect())?;
-        let (is_suspect, mut all) = (self.row(position).is_suspect(), self.waiting(sizes, consumers));
+        let is_suspect = self.row(position).is_suspect();
+        let mut all = self.waiting(sizes, consumers);
         if self.order() == Order::Total {
             all.retain(|one| Some(one) == consumers.first());
         } else if !is_suspect {
@@ -159,7 +161,8 @@ impl Sub {
     fn give(&mut self, position: u64, consumer: u64, now_ms: u64, effects: &mut Vec<Effect>) {
         self.spend(position, now_ms);
         self.last_token = (self.last_token + 1).max(self.numbers_from);
-        let (token, deadline_ms) = (self.last_token, now_ms.saturating_add(self.settings.lease_ms));
+        let token = self.last_token;
+        let deadline_ms = now_ms.saturating_add(self.settings.lease_ms);
         self.row_mut(position).at = At::Leased { consumer, token, deadline_ms };
         self.row_mut(position).leases += u32::from(self.counts_leases);
         self.trace(position, EventKind::Leased, "");

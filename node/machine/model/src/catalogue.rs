@@ -77,7 +77,8 @@ impl Naive {
         }
         require(self.layout.shards.iter().any(|it| it.id == shard && it.is_active), "shard")?;
         let (Ends { position, token }, version) = self.former_spaces.remove(&name).unwrap_or_default();
-        let (floor, shards) = (Floor { position, token, version }, vec![shard]);
+        let floor = Floor { position, token, version };
+        let shards = vec![shard];
         let placement =
             Placement { name: name.clone(), revision: 1, quotas, shards, is_closing: false, floor };
         self.placements.insert(name, placement);
@@ -101,13 +102,15 @@ impl Naive {
     }
 
     pub(crate) fn close_placement(&mut self, command: &ClosePlacement) -> Outcome {
-        let (name, given) = (&command.name, command.revision);
+        let name = &command.name;
+        let given = command.revision;
         let placement =
             self.placements.get_mut(name).ok_or_else(|| Refusal::UnknownNamespace(name.clone()))?;
         if given != placement.revision || !placement.is_closing {
             return Err(Refusal::RevisionChanged { given, current: placement.revision });
         }
-        (placement.is_closing, placement.revision) = (false, given + 1);
+        placement.is_closing = false;
+        placement.revision = given + 1;
         if let Some(ended_at) = command.ended_at {
             let floor = placement.floor;
             self.placements.remove(name);
@@ -143,23 +146,27 @@ impl Naive {
             if let Some(user) = user {
                 self.users.retain(|_, known| known.id != id);
                 self.users.insert(name, Known { id, revision, user });
-                (self.last_user, self.had_users) = (self.last_user.max(id), true);
+                self.last_user = self.last_user.max(id);
+                self.had_users = true;
             }
         }
         let from = if command.numbers_from > self.numbers_from { command.numbers_from } else { 0 };
         self.last_producer = self.last_producer.max(from);
         self.last_consumer = self.last_consumer.max(from);
         command.placements.iter().for_each(|placement| self.copy_placement(command.shard, placement, from));
-        (self.progress.begun, self.progress.shard) = (command.revision, command.shard);
+        self.progress.begun = command.revision;
+        self.progress.shard = command.shard;
         self.progress.steps += 1;
         if let Some(layout) = &command.layout {
-            (self.layout, self.progress.complete) = (layout.clone(), command.revision);
+            self.layout = layout.clone();
+            self.progress.complete = command.revision;
         }
         Ok(Reply::Done)
     }
 
     fn copy_placement(&mut self, shard: u32, placement: &Placement, from: u64) {
-        let (name, local) = (&placement.name, self.space(&placement.name).ok());
+        let name = &placement.name;
+        let local = self.space(&placement.name).ok();
         if shard == 0 && local.is_some() {
             return;
         }

@@ -48,7 +48,8 @@ pub fn answers(applied: &Applied, expected: &[Outcome], naive: &Naive) -> Same {
 /// a deleted queue left behind may be of any kind, and is the same to all: a tick comes for it at once.
 pub fn note_sweeps(store: &impl Read, naive: &mut Naive) -> Same {
     let table = Table::Garbage as u8;
-    let (mut from, end) = (vec![table], [table + 1]);
+    let mut from = vec![table];
+    let end = [table + 1];
     naive.unswept = false;
     naive.queues.values_mut().for_each(|queue| queue.is_unswept = false);
     while let Some((key, _)) = store.first(&from, &end).map_err(failed)? {
@@ -69,7 +70,8 @@ pub fn note_sweeps(store: &impl Read, naive: &mut Naive) -> Same {
 
 /// When the next tick is due.
 pub fn deadline(applied: &Applied, naive: &Naive) -> Same {
-    let (given, expected) = (applied.next_deadline_ms, view::next_deadline(naive));
+    let given = applied.next_deadline_ms;
+    let expected = view::next_deadline(naive);
     let is_at_once = given.is_some_and(|due_ms| due_ms <= naive.now_ms);
     let mut subs = naive.queues.values().flat_map(|queue| queue.subs.values());
     let is_behind = subs.any(|sub| !sub.following.is_empty() || sub.is_behind());
@@ -114,7 +116,8 @@ pub fn sent(store: &impl Read, applied: &Applied, naive: &Naive) -> Same {
         same("number of messages of a lease", &sent.len(), &(lease.count as usize))?;
         for (sent, single) in sent.iter().zip(view::singles(lease)) {
             let row = queue.message(sent.position);
-            let (position, token) = (single.first_position, single.first_token);
+            let position = single.first_position;
+            let token = single.first_token;
             same("leased", &(sent.position, sent.token), &(position, token))?;
             let given = (sent.published_at_ms, &sent.message);
             same(&format!("message {position}"), &given, &(row.published_at_ms, &row.bytes))?;
@@ -188,7 +191,8 @@ fn statuses(
 fn acts(store: &impl Read, naive: &Naive) -> Same {
     let since_ms = naive.acts.get(naive.acts.len() / 2).map_or(0, |act| act.time_ms);
     for since_ms in [0, since_ms] {
-        let (mut found, mut from) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut from = 0;
         loop {
             let page = read::acts(store, since_ms, "", from, 7).map_err(failed)?;
             found.extend(page.acts.into_iter().map(|(_, act)| act));
@@ -205,7 +209,8 @@ fn acts(store: &impl Read, naive: &Naive) -> Same {
 
 /// The users, in pages and by what commands are held against.
 fn users(store: &impl Read, naive: &Naive) -> Same {
-    let (mut found, mut after): (Vec<UserInfo>, String) = (Vec::new(), String::new());
+    let mut found: Vec<UserInfo> = Vec::new();
+    let mut after: String = String::new();
     loop {
         let (page, more) = read::users(store, &after, 2).map_err(failed)?;
         found.extend(page);
@@ -235,7 +240,8 @@ fn users(store: &impl Read, naive: &Naive) -> Same {
 
 /// The namespaces in pages, each with what is in it.
 fn namespaces(store: &impl Read, naive: &Naive) -> Same {
-    let (mut found, mut after): (Vec<NamespaceInfo>, String) = (Vec::new(), String::new());
+    let mut found: Vec<NamespaceInfo> = Vec::new();
+    let mut after: String = String::new();
     loop {
         let (page, more) = read::namespaces(store, &after, 1).map_err(failed)?;
         found.extend(page);
@@ -277,7 +283,8 @@ fn state(store: &impl Read, naive: &Naive, namespace: &str) -> Same {
             expires_ms: kept.expires_ms.unwrap_or(0),
         })
         .collect();
-    let (mut found, mut after): (Vec<KvEntry>, String) = (Vec::new(), String::new());
+    let mut found: Vec<KvEntry> = Vec::new();
+    let mut after: String = String::new();
     loop {
         let (page, more) = read::kv_keys(store, namespace, "", &after, 3).map_err(failed)?;
         found.extend(page);
@@ -319,10 +326,12 @@ fn attached(
     });
     let here = naive.consumers.iter().filter(|(_, row)| (row.queue, row.sub) == (sub.queue, sub.id));
     let expected = here.map(|(id, row)| {
-        let (held, is_away) = (sub.held(*id).len() as u64, row.away != Away::No);
+        let held = sub.held(*id).len() as u64;
+        let is_away = row.away != Away::No;
         (*id, row.label.clone(), row.credit, held, is_away, row.credit_bytes, row.generation)
     });
-    let (given, expected): (Vec<_>, Vec<_>) = (given.collect(), expected.collect());
+    let given: Vec<_> = given.collect();
+    let expected: Vec<_> = expected.collect();
     same(&format!("consumers of {queue}/{name}"), &given, &expected)
 }
 
@@ -376,7 +385,8 @@ fn traces(store: &impl Read, (namespace, name): (&str, &str), queue: &Queue) -> 
     let trace_bytes = queue.settings.trace_bytes;
     let step = queue.messages.len() / 5 + 1;
     for position in queue.positions().step_by(step).filter(|_| !queue.is_trace_cut) {
-        let (mut found, mut from): (Vec<TraceEvent>, u64) = (Vec::new(), 0);
+        let mut found: Vec<TraceEvent> = Vec::new();
+        let mut from: u64 = 0;
         loop {
             match read::trace(store, namespace, name, position, from) {
                 Ok(page) => {
@@ -415,7 +425,9 @@ fn log(store: &impl Read, (namespace, name): (&str, &str), queue: &Queue) -> Sam
     if queue.is_unswept {
         return Ok(());
     }
-    let (mut found, mut missing, mut at) = (Vec::new(), Vec::new(), 1);
+    let mut found = Vec::new();
+    let mut missing = Vec::new();
+    let mut at = 1;
     while at < queue.next_position() {
         let start = Start { kind: StartKind::Position.into(), at };
         let page = read::messages(store, namespace, name, &start, 5).map_err(failed)?;
@@ -452,7 +464,8 @@ fn peeks(
     state: Option<State>,
 ) -> Same {
     // In pages, to try their seams too.
-    let (mut found, mut from): (Vec<Peeked>, u64) = (Vec::new(), 0);
+    let mut found: Vec<Peeked> = Vec::new();
+    let mut from: u64 = 0;
     loop {
         let (page, next) = read::peek(store, namespace, name, sub_name, from, 7, state).map_err(failed)?;
         found.extend(page);

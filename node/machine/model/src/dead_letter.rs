@@ -60,7 +60,8 @@ impl Naive {
             ..one.copy.clone().unwrap_or_default()
         };
         let exchange = take(&mut copy, EXCHANGE).into_iter().next().unwrap_or_default();
-        let (mut keys, mut deaths) = (take(&mut copy, KEY), take(&mut copy, DEATH));
+        let mut keys = take(&mut copy, KEY);
+        let mut deaths = take(&mut copy, DEATH);
         if keys.is_empty() {
             keys.push(if exchange.is_empty() { from } else { &copy.subject }.clone());
         }
@@ -124,7 +125,8 @@ impl Naive {
         if let Some(sent) = self.has_outboxes.then(|| self.must_wait(one, &copy, why)).flatten() {
             return sent;
         }
-        let (copy, mut result) = ([self.delayed(namespace, copy)], Sent::HandedOn);
+        let copy = [self.delayed(namespace, copy)];
+        let mut result = Sent::HandedOn;
         for (is_stopped, queues) in [(false, reached), (true, stopped)] {
             let is_behind = self.outbox_of(&one.routed_to("", &[])).is_some();
             let mut room = if is_behind { 0 } else { self.copies_at_once() };
@@ -162,7 +164,8 @@ impl Naive {
 
     /// A dead letter waits with its class, unless the cause blocks every class.
     fn must_wait(&mut self, one: &Unsent, copy: &Message, why: Blocked) -> Option<Sent> {
-        let (namespace, name) = (parts(&one.to).0, copy.exchange().to_string());
+        let namespace = parts(&one.to).0;
+        let name = copy.exchange().to_string();
         let leads_on = self.topology(namespace).is_ok_and(|all| {
             all.bindings.iter().any(|(binding, _)| binding.source == name)
                 || all.exchanges.get(&name).is_some_and(|(exchange, _)| !exchange.alternate.is_empty())
@@ -171,7 +174,8 @@ impl Naive {
             Blocked::Unspecified => false,
             _ => name.is_empty() || why == Blocked::Unroutable && leads_on,
         };
-        let (mut class, named) = (self.waiting_class(one, copy), self.named_headers(namespace, copy));
+        let mut class = self.waiting_class(one, copy);
+        let named = self.named_headers(namespace, copy);
         if let Some(queue) = self.queues.values_mut().find(|queue| queue.id == one.from.0)
             && is_own
             && class.is_none()

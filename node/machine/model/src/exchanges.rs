@@ -131,7 +131,8 @@ impl Naive {
     }
 
     pub(crate) fn remove_exchange(&mut self, command: &RemoveExchange) -> Outcome {
-        let (topology, name) = (self.topology(&command.namespace)?, &command.name);
+        let topology = self.topology(&command.namespace)?;
+        let name = &command.name;
         topology.get(name)?;
         if Topology::default().get(name).is_ok() {
             return Err(invalid("name"));
@@ -146,7 +147,8 @@ impl Naive {
     pub(crate) fn bind(&mut self, Bind { namespace, binding, remove }: &Bind) -> Outcome {
         let queue = self.whole_queue(namespace, &binding.target).map(drop);
         let before = self.topology(namespace)?.bindings.iter().find(|(one, _)| one == binding).cloned();
-        let (space, is_new) = (self.space(namespace)?.id, before.is_none());
+        let space = self.space(namespace)?.id;
+        let is_new = before.is_none();
         let owners = self.with_owners(&before.map(|(_, owners)| owners).unwrap_or_default());
         let twin = (space, Binding { labels: Vec::new(), ..binding.clone() });
         let has_old_twin = self.old_bindings.contains(&twin);
@@ -226,7 +228,8 @@ impl Naive {
             .and_then(|space| self.topologies.get(&space.id))
             .cloned()
             .unwrap_or_default();
-        let (mut exchanges, mut queues) = (BTreeSet::from([message.exchange().to_string()]), BTreeSet::new());
+        let mut exchanges = BTreeSet::from([message.exchange().to_string()]);
+        let mut queues = BTreeSet::new();
         if message.exchange().is_empty() {
             queues.extend(message.routing_keys().iter().map(ToString::to_string));
         }
@@ -276,7 +279,8 @@ impl Naive {
         messages: &[Message],
     ) -> Result<Vec<PositionRun>, Refusal> {
         let queue = self.whole_queue(to.0, to.1)?;
-        let (settings, options) = (queue.settings, &queue.declared.options);
+        let settings = queue.settings;
+        let options = &queue.declared.options;
         let fitted = |given: &Message| {
             let mut one = given.clone();
             let header = |name| given.values(name).next().cloned().unwrap_or_default();
@@ -356,8 +360,8 @@ impl Naive {
         let mut queues = Vec::from_iter(queues);
         queues.sort_by_key(|(queue, _)| is_plain(self, queue));
         for (at, (queue, (indexes, messages))) in queues.into_iter().enumerate() {
-            let (to, singly) =
-                ((namespace, queue.as_str()), indexes.iter().any(|index| shared.contains(index)));
+            let to = (namespace, queue.as_str());
+            let singly = indexes.iter().any(|index| shared.contains(index));
             if is_plain(self, &queue) && (at >= self.copies_at_once() || !self.deferred.is_empty()) {
                 match self.defer(to, &messages, singly) {
                     Ok(()) => done.fan_out = 1,

@@ -56,7 +56,9 @@ impl Naive {
     ) -> Result<(), Refusal> {
         self.deferred.insert(path(namespace, name));
         let queue = self.whole_queue(namespace, name)?;
-        let (id, space, pressure) = (queue.id, queue.namespace, queue.pressure.clone());
+        let id = queue.id;
+        let space = queue.namespace;
+        let pressure = queue.pressure.clone();
         pressure.filter(|_| self.inbound(id) > 0).map_or(Ok(()), Err)?;
         let of_namespace = Unsent {
             from: (0, 0, ForwardOn::Unspecified),
@@ -123,7 +125,8 @@ impl Naive {
             None if one.is_published() => return Sent::HandedOn,
             _ => {}
         }
-        let (mut rest, mut why) = (&messages[..], Blocked::NoQueue);
+        let mut rest = &messages[..];
+        let mut why = Blocked::NoQueue;
         if one.is_stopped || self.outbox_of(&own).is_some() || waits_in(&own).is_some() {
             why = Blocked::Unspecified;
         } else if let Some(id) = id {

@@ -42,7 +42,8 @@ pub(crate) fn settings(given: &Settings) -> Result<Settings, Refusal> {
         order => order,
     };
     let lease_ms = number("lease_ms", given.lease_ms, LEASE_MS_DEFAULT, LEASE_MS_MIN, LEASE_MS_MAX)?;
-    let (first, last) = (given.backoff_first_ms, given.backoff_last_ms);
+    let first = given.backoff_first_ms;
+    let last = given.backoff_last_ms;
     // A default gives way to the bound that was given.
     let first_default = match last {
         0 => BACKOFF_FIRST_MS_DEFAULT,

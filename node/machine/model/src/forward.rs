@@ -75,11 +75,13 @@ fn copy(
     (from, to): (&str, &str),
     is_first_version: bool,
 ) -> Option<message::Message> {
-    let (of, has_history) = (&stored.content, stored.was_forwarded || is_first_version);
+    let of = &stored.content;
+    let has_history = stored.was_forwarded || is_first_version;
     let before = of.headers.iter().find(|header| has_history && header.name == "forwarded-through");
     let before = before.map_or_else(String::new, |header| String::from_utf8_lossy(&header.value).into());
     let mut through: Vec<&str> = before.split(',').filter(|name| !name.is_empty()).collect();
-    let (from, to) = (&*from.replace(',', "\t"), &*to.replace(',', "\t"));
+    let from = &*from.replace(',', "\t");
+    let to = &*to.replace(',', "\t");
     if !through.contains(&from) {
         through.push(from);
     }
@@ -252,7 +254,8 @@ impl Naive {
         if *sent == Sent::HandedOn {
             return;
         }
-        let ((queue, sub, _), problem) = (one.from, sent.problem());
+        let (queue, sub, _) = one.from;
+        let problem = sent.problem();
         let to = one
             .dead_letter
             .as_ref()

@@ -47,7 +47,8 @@ impl Naive {
             let queue = self.queue(&create.namespace, &create.name)?;
             queue.declared = declared;
             let sub = queue.sub("")?;
-            (sub.dead_letters, sub.single_active) = (options.dead_letter.is_some(), options.single_active);
+            sub.dead_letters = options.dead_letter.is_some();
+            sub.single_active = options.single_active;
         }
         let declared = self.queue(&create.namespace, &create.name)?.declared.clone();
         let is_same = options.dead_letter == declared.options.dead_letter;
@@ -81,7 +82,8 @@ impl Naive {
             .values()
             .flat_map(|sub| sub.open())
             .all(|row| matches!(row.at, At::Done | At::Parked { .. } | At::Leased { .. }));
-        let (id, name) = (queue.id, command.name.clone());
+        let id = queue.id;
+        let name = command.name.clone();
         if command.if_unused && self.active(id).count() > 0 {
             return Err(Refusal::InUse { name, what: "consumers" });
         }

@@ -41,7 +41,8 @@ impl Sub {
 
     /// Whether the limits allow a delivery of this message.
     pub(crate) fn allows(&self, position: u64) -> bool {
-        let (tenant, most) = (self.tenant_of(position), self.options.max_concurrency as usize);
+        let tenant = self.tenant_of(position);
+        let most = self.options.max_concurrency as usize;
         let leased = self.open().filter(|row| matches!(row.at, At::Leased { .. }));
         let leased = leased.filter(|row| tenant == WHOLE_SUBSCRIPTION || row.tenant == tenant).count();
         (most == 0 || leased < most) && self.buckets.get(&tenant).is_none_or(|(_, empty)| empty.is_none())
@@ -56,7 +57,8 @@ impl Sub {
             return;
         }
         let interval = (u128::from(rate_period_ms) * NS).div_ceil(rate.into());
-        let (now, slack) = (u128::from(now_ms) * NS, interval * u128::from(burst - 1));
+        let now = u128::from(now_ms) * NS;
+        let slack = interval * u128::from(burst - 1);
         let (full_at, empty_until) = self.buckets.entry(tenant).or_default();
         *full_at = now.max(*full_at) + interval;
         if *full_at > now + slack {
@@ -70,10 +72,8 @@ impl Naive {
     pub(crate) fn set_sub_options(&mut self, command: &SetSubOptions) -> Outcome {
         let keeping = self.queue(&command.namespace, &command.queue)?.subs.values();
         let keeping = keeping.filter(|sub| sub.options.keep_status_ms > 0).count();
-        let (sub, new) = (
-            self.queue(&command.namespace, &command.queue)?.sub(&command.name)?,
-            command.options.clone().resolved(),
-        );
+        let sub = self.queue(&command.namespace, &command.queue)?.sub(&command.name)?;
+        let new = command.options.clone().resolved();
         require(sub.order() != Order::Total || new.limit_per.is_empty(), "limit_per")?;
         if new.keep_status_ms == 0 {
             sub.statuses.clear();

@@ -72,7 +72,8 @@ impl Naive {
     }
 
     pub(crate) fn put_namespace(&mut self, command: &PutNamespace) -> Outcome {
-        let (name, given) = (command.name.as_str(), command.revision);
+        let name = command.name.as_str();
+        let given = command.revision;
         let known = self.space(name).ok();
         let revision = given + 1;
         match (known, command.quotas) {
@@ -91,7 +92,8 @@ impl Naive {
     pub(crate) fn create_space(&mut self, name: &str, quotas: Quotas) {
         let (floor, last_version) = self.former_spaces.remove(name).unwrap_or_default();
         self.last_space = self.last_space.max(1) + 1;
-        let (id, top) = (self.last_space, floor);
+        let id = self.last_space;
+        let top = floor;
         self.set_space(name, Space { id, revision: 1, quotas, floor, top, last_version, key_partitions: 0 });
     }
 

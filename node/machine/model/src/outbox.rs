@@ -88,7 +88,9 @@ impl Naive {
     }
 
     pub(crate) fn postpone(&mut self, one: Unsent, why: Blocked) {
-        let (now_ms, known, others) = (self.now_ms, self.outbox_of(&one), self.outboxes_of(one.from.0));
+        let now_ms = self.now_ms;
+        let known = self.outbox_of(&one);
+        let others = self.outboxes_of(one.from.0);
         self.last_outbox += u64::from(known.is_none());
         let outbox = self.outboxes.entry(known.unwrap_or(self.last_outbox)).or_insert_with(|| {
             let mut new = Outbox { copies: VecDeque::new(), since_ms: now_ms, due_ms: 0, blocked: why };
@@ -120,7 +122,8 @@ impl Naive {
 
     fn drain(&mut self, id: u64, most: u64) {
         let Some(mut outbox) = self.outboxes.remove(&id) else { return };
-        let (mut blocked, from) = (Blocked::Unspecified, outbox.copies[0].from.0);
+        let mut blocked = Blocked::Unspecified;
+        let from = outbox.copies[0].from.0;
         outbox.copies.iter_mut().for_each(|one| one.has_waited |= outbox.blocked == Blocked::Unroutable);
         for _ in 0..most {
             let Some(one) = outbox.copies.front().filter(|_| blocked == Blocked::Unspecified) else { break };

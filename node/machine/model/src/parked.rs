@@ -137,7 +137,8 @@ impl Sub {
 
     /// The parked messages that a selector speaks of, and the parked keys.
     fn selected(&self, selector: &Selector, messages: &[Message]) -> (Vec<u64>, Vec<Bytes>) {
-        let (from, to) = (selector.from_position, selector.to_position);
+        let from = selector.from_position;
+        let to = selector.to_position;
         let filter = selector.filter.as_ref();
         let is_of_key = |key: &Bytes| selector.key.as_ref().is_none_or(|wanted| key == wanted);
         let mut positions = Vec::new();
@@ -170,7 +171,8 @@ impl Sub {
             self.trace(*position, EventKind::Redriven, "");
             let row = self.row_mut(*position);
             row.at = At::Ready;
-            (row.attempt, row.deaths) = (1, 0);
+            row.attempt = 1;
+            row.deaths = 0;
         }
         freed
     }
@@ -198,7 +200,8 @@ impl Sub {
 impl Naive {
     pub(crate) fn unpark(&mut self, command: &Unpark) -> Outcome {
         let queue = self.queue(&command.namespace, &command.queue)?;
-        let (id, end) = (queue.id, queue.next_position());
+        let id = queue.id;
+        let end = queue.next_position();
         let sub = queue.sub(&command.subscription)?.id;
         let action = fields::action(command.action)?;
         let selector = fields::selector(&command.selector)?;

@@ -180,7 +180,8 @@ impl Queue {
 
     /// What the machine says that subscriptions have not looked at.
     fn leave_unseen(&mut self, told: &mut Option<Vec<Step>>) {
-        let (id, next) = (self.id, self.next_position());
+        let id = self.id;
+        let next = self.next_position();
         let is_here = |step: &Step| (step.kind, step.queue) == (Kind::Unseen, id) && step.first < next;
         while let Some(step) = take_first(told, is_here) {
             let sub = self.subs.values_mut().find(|sub| sub.id == step.sub);
@@ -233,7 +234,8 @@ impl Queue {
             }
         }
         for (name, sub) in self.subs.iter().filter(|_| !replaces_timer) {
-            let (holds, limit) = (Self::size(&self.messages, sub).0, sub.settings.max_lag);
+            let holds = Self::size(&self.messages, sub).0;
+            let limit = sub.settings.max_lag;
             if limit > 0 && holds + count > limit && sub.settings.on_lag() != OnFull::DropOldest {
                 return Err(Refusal::LagReached { subscription: name.clone(), holds, more: count, limit });
             }
@@ -244,7 +246,8 @@ impl Queue {
     /// Drops the oldest of each subscription that has too much.
     fn make_room(&mut self, told: &mut Option<Vec<Step>>, effects: &mut Vec<Effect>) {
         let mut dropped: BTreeMap<u32, u64> = BTreeMap::new();
-        let (queue, tail) = (self.id, self.next_position());
+        let queue = self.id;
+        let tail = self.next_position();
         let is_of_this =
             |step: &Step| step.kind == Kind::Dropped && step.queue == queue && step.first == tail;
         while let Some(step) = take_first(told, is_of_this) {
@@ -285,7 +288,8 @@ impl Queue {
     /// Where the queue has these messages already by their ids, if they are published now, one after the
     /// other.
     fn known_by_id(&self, messages: &[Bytes], is_joining: bool) -> Vec<Option<u64>> {
-        let (mut known, mut new): (Vec<Option<u64>>, Vec<String>) = (Vec::new(), Vec::new());
+        let mut known: Vec<Option<u64>> = Vec::new();
+        let mut new: Vec<String> = Vec::new();
         for bytes in messages {
             let message::Message { mut id, headers, .. } =
                 message::Message::decode(bytes.clone()).unwrap_or_default();
@@ -324,8 +328,13 @@ impl Queue {
     /// Positions that may have been given out before data was lost have no message.
     fn skip_lost(&mut self) {
         while self.next_position() < self.next_given() {
-            let (published_at_ms, due_ms, ttl_ms, bytes) = (0, 0, 0, Bytes::new());
-            let (content, expiry_is_ahead, is_lost) = (message::Message::default(), false, true);
+            let published_at_ms = 0;
+            let due_ms = 0;
+            let ttl_ms = 0;
+            let bytes = Bytes::new();
+            let content = message::Message::default();
+            let expiry_is_ahead = false;
+            let is_lost = true;
             let lost = Message {
                 published_at_ms,
                 bytes,
@@ -348,7 +357,8 @@ impl Queue {
         let due_ms = now_ms.saturating_add(content.delay_ms).max(content.deliver_at_ms);
         let ttl_ms = if content.ttl_ms == 0 { self.settings.ttl_ms } else { content.ttl_ms };
         let expiry_is_ahead = ttl_ms > 0;
-        let (published_at_ms, is_lost) = (now_ms, false);
+        let published_at_ms = now_ms;
+        let is_lost = false;
         let is_limited = self.declared.options.ready_limit.is_some() && self.settings.max_bytes > 0;
         let message = Message {
             limited_bytes: if is_limited { content.body.len() as u64 } else { 0 },

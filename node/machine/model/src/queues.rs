@@ -77,7 +77,9 @@ impl Naive {
     }
 
     pub(crate) fn update(&mut self, command: &UpdateQueue) -> Outcome {
-        let (now_ms, mut effects, owner) = (self.now_ms, Vec::new(), self.owner);
+        let now_ms = self.now_ms;
+        let mut effects = Vec::new();
+        let owner = self.owner;
         let queue = self.queue(&command.namespace, &command.name)?;
         let settings = fields::keeping_compression(fields::queue_settings(&command.queue)?, &queue.settings);
         fields::revision(command.revision, queue.revision)?;
@@ -93,7 +95,8 @@ impl Naive {
         let bounds_are_new = queue.settings.retain != settings.retain;
         if settings.trace_bytes != queue.settings.trace_bytes {
             // A tick may be due to remove what is too much.
-            (queue.is_trace_cut, queue.is_unswept) = (true, true);
+            queue.is_trace_cut = true;
+            queue.is_unswept = true;
         }
         queue.settings = settings;
         if queue.routes != command.routes {
@@ -111,7 +114,8 @@ impl Naive {
 
     pub(crate) fn delete(&mut self, command: &DeleteQueue) -> Outcome {
         let queue = self.queue(&command.namespace, &command.name)?;
-        let (id, position) = (queue.id, queue.next_position() - 1);
+        let id = queue.id;
+        let position = queue.next_position() - 1;
         let tokens = queue.subs.values().map(|sub| sub.last_token);
         let token = tokens.fold(queue.last_token, u64::max);
         self.keep_older_markers(id, &command.name);

@@ -41,7 +41,8 @@ impl Queue {
         else {
             return Ok(());
         };
-        let (count, more) = (bodies.len() as u64, bodies.iter().sum::<u64>());
+        let count = bodies.len() as u64;
+        let more = bodies.iter().sum::<u64>();
         let all = || self.subs.values().map(|sub| (self.ready(sub), sub.free_credit));
         // Consumers with free credit take what is in front of the last message.
         let in_front = |length: u64, free| (length + count - 1).saturating_sub(free);
@@ -60,7 +61,8 @@ impl Queue {
 
     /// The message that a subscription has to drop next.
     fn surplus(&self, name: &str) -> Option<u64> {
-        let ((max_length, max_bytes), sub) = (self.limits_on_ready(OnFull::DropOldest)?, &self.subs[name]);
+        let (max_length, max_bytes) = self.limits_on_ready(OnFull::DropOldest)?;
+        let sub = &self.subs[name];
         let (length, bytes) = self.ready(sub);
         let turn = |row: &&Row| match sub.order() {
             Order::None if !sub.had_limits => (!row.is_suspect(), Reverse(row.priority), row.position),
@@ -81,7 +83,8 @@ impl Queue {
     }
 
     pub(crate) fn trim_after_publish(&mut self, told: &mut Option<Vec<Step>>) {
-        let (place, mut stopped) = ((Kind::Trimmed, self.id, self.next_position()), Vec::new());
+        let place = (Kind::Trimmed, self.id, self.next_position());
+        let mut stopped = Vec::new();
         while let Some(step) = take_first(told, |step| (step.kind, step.queue, step.first) == place) {
             stopped.push(step);
         }

@@ -45,7 +45,9 @@ impl Naive {
         let queue_id = queue.id;
         let is_partitioned = queue.partitioning.is_some();
         let sub = queue.sub(&command.subscription)?;
-        let (sub_id, settings, credit) = (sub.id, sub.settings, sub.credit(command.credit));
+        let sub_id = sub.id;
+        let settings = sub.settings;
+        let credit = sub.credit(command.credit);
         let is_it = |row: &Consumer| row.namespace == space.id && row.session == command.session;
         let known = self.consumers.iter().find(|(_, row)| is_it(row)).map(|(id, _)| *id);
         self.check_role((queue_id, sub_id), known, command)?;
@@ -82,8 +84,10 @@ impl Naive {
             priority: 0,
             discards: false,
         });
-        (row.priority, row.discards) = (command.priority, command.discards);
-        (row.away, row.label) = (Away::No, command.name.clone());
+        row.priority = command.priority;
+        row.discards = command.discards;
+        row.away = Away::No;
+        row.label = command.name.clone();
         let was_active = std::mem::replace(&mut row.role, command.role()) != Role::Passive;
         row.generation += 1;
         row.credit = credit;
@@ -129,17 +133,21 @@ impl Naive {
     pub(crate) fn credit(&mut self, command: &Credit) -> Outcome {
         fields::credit(command.credit)?;
         let row = self.holder(command.consumer, command.generation)?;
-        let (queue, sub) = (row.queue, row.sub);
+        let queue = row.queue;
+        let sub = row.sub;
         let credit = self.sub_of(queue, sub).credit(command.credit);
         let row = self.holder(command.consumer, command.generation)?;
-        (row.credit, row.away) = (credit, command.away());
+        row.credit = credit;
+        row.away = command.away();
         Ok(Reply::Done)
     }
 
     pub(crate) fn detach(&mut self, command: &Detach) -> Outcome {
         let Detach { consumer, generation, died } = *command;
         let row = self.holder(consumer, generation)?;
-        let (queue, number, now_ms) = (row.queue, row.sub, self.now_ms);
+        let queue = row.queue;
+        let number = row.sub;
+        let now_ms = self.now_ms;
         let sub = self.sub_of(queue, number);
         // Nobody else holds anything in the order domains of these messages: nothing behind them is left to
         // revoke.
@@ -163,7 +171,8 @@ impl Naive {
     /// A tick releases what consumers hold that ended, as far as the machine says. True if nothing of it is
     /// left.
     pub(crate) fn release(&mut self) -> bool {
-        let (some, mut steps) = (!self.leaving.is_empty(), 0);
+        let some = !self.leaving.is_empty();
+        let mut steps = 0;
         while let Some(step) = take_first(&mut self.told, |step| step.kind == Kind::Released) {
             steps += 1;
             let now_ms = self.now_ms;

@@ -12,7 +12,9 @@ use crate::naive::{At, Naive, Sub};
 impl Naive {
     pub(crate) fn settle(&mut self, command: &Settle) -> Outcome {
         let row = self.consumers.get(&command.consumer).ok_or(Refusal::UnknownConsumer)?;
-        let (queue, sub, now_ms) = (row.queue, row.sub, self.now_ms);
+        let queue = row.queue;
+        let sub = row.sub;
+        let now_ms = self.now_ms;
         let mut joined: Vec<SettleRange> = Vec::new();
         let mut refused = Vec::new();
         let mut last_was_valid = false;
@@ -30,11 +32,13 @@ impl Naive {
             last_was_valid = is_valid;
         }
         let is_later = |range: &SettleRange| matches!(range.outcome(), To::Retry | To::Release | To::Park);
-        let (mut effects, mut left) = (Vec::new(), Vec::new());
+        let mut effects = Vec::new();
+        let mut left = Vec::new();
         for later in [false, true] {
             for range in joined.iter().filter(|range| is_later(range) == later) {
                 let reason = (range.reason as usize).checked_sub(1).and_then(|at| command.reasons.get(at));
-                let (discarding, is_current) = (self.discarding(), self.has_outboxes);
+                let discarding = self.discarding();
+                let is_current = self.has_outboxes;
                 let sub = self.sub_of(queue, sub);
                 let held = sub.judge(command.consumer, range, &mut refused);
                 let reason = reason.map_or("", String::as_str);
@@ -99,7 +103,8 @@ impl Sub {
         now_ms: u64,
         effects: &mut Vec<Effect>,
     ) -> Vec<Left> {
-        let (mut back, mut left) = (Vec::new(), Vec::new());
+        let mut back = Vec::new();
+        let mut left = Vec::new();
         let failure = reason.split_once('\0').filter(|_| is_current).unwrap_or((reason, ""));
         for position in held {
             match range.outcome() {

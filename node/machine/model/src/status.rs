@@ -35,7 +35,8 @@ impl Sub {
         if matches!(outcome, Acknowledged | Cancelled | Discarded | Dropped | Expired)
             && self.tracks(position)
         {
-            let (row, keep_ms) = (self.row(position).clone(), self.options.keep_status_ms);
+            let row = self.row(position).clone();
+            let keep_ms = self.options.keep_status_ms;
             self.statuses
                 .insert(row.id.clone(), Record { row, outcome, at_ms: None, keep_ms, result: Bytes::new() });
         }
@@ -82,7 +83,8 @@ impl Naive {
     }
 
     pub(crate) fn cancel_in_any_state(&mut self, namespace: &str, one: &Cancel) -> Result<(), Refusal> {
-        let (queue, mut effects) = (self.queue(namespace, &one.queue)?, Vec::new());
+        let queue = self.queue(namespace, &one.queue)?;
+        let mut effects = Vec::new();
         let position = match one.id.as_str() {
             "" => one.position,
             id => queue.find_id(id).ok_or_else(|| Refusal::UnknownId(id.into()))?,

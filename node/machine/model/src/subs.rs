@@ -60,14 +60,17 @@ impl Sub {
             At::Ready
         };
         let row = self.row_mut(position);
-        (row.at, row.due_ms, row.expires_ms) = (at, message.due_ms, expires_ms);
+        row.at = at;
+        row.due_ms = message.due_ms;
+        row.expires_ms = expires_ms;
     }
 }
 
 impl Queue {
     /// The first position that a subscription beginning there is not done with.
     fn resolve(&self, start: &Start, now_ms: u64) -> Result<u64, Refusal> {
-        let (first, next) = (self.first_stored(), self.next_position());
+        let first = self.first_stored();
+        let next = self.next_position();
         match StartKind::try_from(start.kind) {
             Err(_) => Err(invalid("start")),
             Ok(StartKind::Unspecified | StartKind::Earliest) => Ok(first),
@@ -164,7 +167,8 @@ impl Sub {
         number: u32,
         effects: &mut Vec<Effect>,
     ) -> usize {
-        let (queue, mut steps) = (self.queue, 0);
+        let queue = self.queue;
+        let mut steps = 0;
         let is_here = |step: &Step| (step.kind, step.queue, step.sub) == (Kind::Followed, queue, number);
         if told.is_none() {
             for (consumer, leases) in std::mem::take(&mut self.following) {
@@ -173,7 +177,8 @@ impl Sub {
         }
         while let Some(step) = take_first(told, is_here) {
             steps += 1;
-            let (consumer, end) = (step.first, step.end);
+            let consumer = step.first;
+            let end = step.end;
             let leases = self.following.remove(&consumer).unwrap_or_default();
             let (lost, left): (Vec<Lease>, Vec<Lease>) =
                 leases.into_iter().partition(|lease| lease.first_position < end);
@@ -196,7 +201,8 @@ impl Naive {
     /// As many of the consumers of a subscription follow as the machine says, or all. Returns how many steps
     /// that were.
     pub(crate) fn follow_at_once(&mut self, queue: u64, sub: u32) -> usize {
-        let (mut told, mut effects) = (self.told.take(), Vec::new());
+        let mut told = self.told.take();
+        let mut effects = Vec::new();
         let steps = self.sub_of(queue, sub).follow(&mut told, sub, &mut effects);
         self.told = told;
         self.effects.extend(effects);
@@ -210,7 +216,8 @@ impl Naive {
             let mut subs = naive.queues.values().flat_map(|queue| queue.subs.values());
             !naive.ending.is_empty() || subs.any(|sub| !sub.following.is_empty())
         };
-        let (some, mut steps) = (is_left(self), self.end_told());
+        let some = is_left(self);
+        let mut steps = self.end_told();
         // A subscription that is not there yet gets its number from a later command of the same entry.
         while let Some(Step { queue, sub, kind: Kind::Followed, .. }) =
             self.told.as_ref().and_then(|told| told.first()).copied()
@@ -235,7 +242,9 @@ impl Naive {
     }
 
     pub(crate) fn create_sub(&mut self, command: &CreateSub) -> Outcome {
-        let (now_ms, mut told, owner) = (self.now_ms, self.told.clone(), self.owner);
+        let now_ms = self.now_ms;
+        let mut told = self.told.clone();
+        let owner = self.owner;
         let space = self.space(&command.namespace)?;
         let held = self.held_in(&command.namespace, space.id).subscriptions;
         let queue = self.queue(&command.namespace, &command.queue)?;
@@ -266,7 +275,8 @@ impl Naive {
     }
 
     pub(crate) fn update_sub(&mut self, command: &UpdateSub) -> Outcome {
-        let (forward, owner) = (self.find_forward(&command.namespace, &command.forward), self.owner);
+        let forward = self.find_forward(&command.namespace, &command.forward);
+        let owner = self.owner;
         let sub = self.queue(&command.namespace, &command.queue)?.sub(&command.name)?;
         let settings = fields::settings(&command.settings)?;
         let filter = fields::filter(command.filter.as_ref())?;
@@ -282,7 +292,8 @@ impl Naive {
             sub.owner = owner;
         }
         if (sub.settings, &sub.filter, &sub.forward) != (settings, &filter, &command.forward) {
-            (sub.settings, sub.filter) = (settings, filter);
+            sub.settings = settings;
+            sub.filter = filter;
             sub.forward = command.forward.clone();
             sub.revision += 1;
         }
@@ -316,7 +327,8 @@ impl Naive {
     }
 
     pub(crate) fn seek(&mut self, command: &Seek) -> Outcome {
-        let (now_ms, mut told) = (self.now_ms, self.told.clone());
+        let now_ms = self.now_ms;
+        let mut told = self.told.clone();
         let old = self.queue(&command.namespace, &command.queue)?.sub(&command.name)?.clone();
         let consumers = self.consumers_of(old.queue, old.id);
         let queue = self.queue(&command.namespace, &command.queue)?;
@@ -336,7 +348,8 @@ impl Naive {
             counts: Counts::default(),
             ..old
         };
-        let (mut steps, mut revoked) = (told.clone(), Vec::new());
+        let mut steps = told.clone();
+        let mut revoked = Vec::new();
         sub.follow(&mut steps, queue.last_sub + 1, &mut revoked);
         told = steps;
         let sought = queue.positions().filter(|at| *at >= position);
@@ -345,7 +358,9 @@ impl Naive {
         queue.look_from(&mut sub, position, now_ms, &mut told);
         queue.is_unswept = true;
         queue.last_sub += 1;
-        let (queue_id, before, after) = (queue.id, sub.id, queue.last_sub);
+        let queue_id = queue.id;
+        let before = sub.id;
+        let after = queue.last_sub;
         *queue.sub(&command.name)? = Sub { id: after, ..sub };
         self.told = told;
         self.renumber(queue_id, before, after);

@@ -70,7 +70,8 @@ impl Naive {
             }
         }
         for (id, row) in &self.producers {
-            let (time_ms, kind) = (row.look_at_ms, Kind::Producer);
+            let time_ms = row.look_at_ms;
+            let kind = Kind::Producer;
             due.push(Due { time_ms, kind, namespace: 0, queue: 0, sub: 0, first: *id });
         }
         for (id, job) in &self.jobs {
@@ -84,7 +85,8 @@ impl Naive {
             });
         }
         for (id, outbox) in self.outboxes.iter().filter(|(id, _)| !self.due_outboxes.contains(id)) {
-            let (time_ms, kind) = (outbox.due_ms, Kind::Outbox);
+            let time_ms = outbox.due_ms;
+            let kind = Kind::Outbox;
             due.push(Due { time_ms, kind, namespace: 0, queue: 0, sub: 0, first: *id });
         }
         for (number, kept) in (0..).zip(self.kv.values()) {
@@ -106,7 +108,8 @@ impl Naive {
         let released = self.release() && self.follow_on();
         let behind = self.queues.values().filter(|queue| queue.subs.values().any(|sub| sub.is_behind()));
         let behind: Vec<_> = behind.map(|queue| queue.id).collect();
-        let (mut rest, mut steps) = (&due[..], 0);
+        let mut rest = &due[..];
+        let mut steps = 0;
         while let Some(step) = take_first(&mut self.told, |step| {
             matches!(step.kind, Kind::Join) || (Kind::Lease..=Kind::Refill).contains(&step.kind)
         }) {
@@ -240,7 +243,8 @@ impl Naive {
 
     /// Does one thing that is due, if it still is: what came before it may have seen to it.
     fn carry_out_due(&mut self, due: Due) {
-        let (now_ms, is_open) = (self.now_ms, self.is_open(due));
+        let now_ms = self.now_ms;
+        let is_open = self.is_open(due);
         match due.kind {
             Kind::Producer => {
                 if let Some(row) = self.producers.get_mut(&due.first) {
@@ -297,7 +301,8 @@ impl Naive {
             return Ok(Reply::Done);
         }
         let queue = self.queue(&command.namespace, &command.queue)?;
-        let (mut position, id) = (command.position, &command.id);
+        let mut position = command.position;
+        let id = &command.id;
         if !id.is_empty() {
             if position > 0 {
                 return Err(invalid("id"));
@@ -349,7 +354,8 @@ impl Queue {
         let waits = self.settings.retain.until_done;
         let mut wrong = Ok(());
         for at in 0..self.batches.len() {
-            let (first, end) = (self.batches[at].first, self.batches[at].end);
+            let first = self.batches[at].first;
+            let end = self.batches[at].end;
             if end <= from || first >= to {
                 continue;
             }
@@ -377,7 +383,9 @@ impl Sub {
             At::Delayed => (row.due_ms, Kind::Delay),
             At::Ready | At::Parked { .. } | At::Done | At::Unseen => return None,
         };
-        let (namespace, queue, sub) = (self.namespace, self.queue, self.id);
+        let namespace = self.namespace;
+        let queue = self.queue;
+        let sub = self.id;
         Some(Due { time_ms, kind, namespace, queue, sub, first: row.position })
     }
 

@@ -172,7 +172,9 @@ impl Naive {
                 (length >= wanted.length).then_some(Found::Length(length))
             }
             Condition::Held(LeaseRange { queue, subscription, first_position, count, first_token }) => {
-                let (first_position, count, first_token) = (*first_position, *count, *first_token);
+                let first_position = *first_position;
+                let count = *count;
+                let first_token = *first_token;
                 let outcome = To::Extend.into();
                 let range =
                     SettleRange { first_position, count, first_token, outcome, ..SettleRange::default() };
@@ -188,7 +190,8 @@ impl Naive {
         let now_ms = self.now_ms;
         let mut effects = Vec::new();
         let leaving: Vec<u64> = self.leaving.keys().copied().collect();
-        let (discarding, is_current) = (self.discarding(), self.has_outboxes);
+        let discarding = self.discarding();
+        let is_current = self.has_outboxes;
         let sub = self.queue(&command.namespace, &lease.queue)?.sub(&lease.subscription)?;
         let held = sub.held_as_named(&lease.range, &leaving).map_err(|position| {
             Refusal::PreconditionFailed { part: Part::Settle, nth, found: Found::NotHeld(position) }
@@ -245,7 +248,8 @@ impl Naive {
         let is_here = |(_, row): &(&String, &Queue)| row.namespace == id;
         let paths: Vec<String> = self.queues.iter().filter(is_here).map(|(path, _)| path.clone()).collect();
         for path in paths {
-            let (row, queue) = (&self.queues[&path], parts(&path).1.to_owned());
+            let row = &self.queues[&path];
+            let queue = parts(&path).1.to_owned();
             let wanted = |bytes: &&Bytes| takes(self, row, &content(bytes).subject);
             let some: Vec<Bytes> = messages.iter().filter(wanted).cloned().collect();
             if !some.is_empty() {

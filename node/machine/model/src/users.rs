@@ -85,7 +85,8 @@ impl Naive {
             let heir = if self.owner == deleted.id { 0 } else { self.owner };
             self.heirs.insert(deleted.id, (heir, deleted.user.grants));
         }
-        (self.users, self.had_users) = (users, true);
+        self.users = users;
+        self.had_users = true;
         Ok(Reply::Updated { revision })
     }
 }

@@ -173,7 +173,9 @@ fn transact(one: &Transact) -> Result<(), Refusal> {
             }
             Condition::Held(LeaseRange { queue, subscription, first_position, count, first_token }) => {
                 of_sub("", queue, ("subscription", subscription))?;
-                let (first_position, count, first_token) = (*first_position, *count, *first_token);
+                let first_position = *first_position;
+                let count = *count;
+                let first_token = *first_token;
                 let outcome = Outcome::Extend.into();
                 let range =
                     SettleRange { first_position, count, first_token, outcome, ..SettleRange::default() };

@@ -23,7 +23,8 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<BTreeMap<u32, 
         let Value { version, value, expires_ms, is_record, .. } = stored;
         let counts = counts.entry(namespace).or_default();
         let (keys, bytes) = counts.kv_counters(is_record);
-        (*keys, *bytes) = (*keys + 1, *bytes + (name.len() + value.len()) as u64);
+        *keys = *keys + 1;
+        *bytes = *bytes + (name.len() + value.len()) as u64;
         counts.last_version = counts.last_version.max(version);
         if expires_ms != 0 {
             let name = KvKey::stored(&name).map_err(failed)?;
@@ -31,10 +32,8 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<BTreeMap<u32, 
         }
     }
     for (key, value) in scan(store, &key::all(Table::Receipt))? {
-        let (id, seq) = (
-            key[1..9].try_into().map_err(|_| "record key is too short")?,
-            key::last_u64(&key).map_err(failed)?,
-        );
+        let id = key[1..9].try_into().map_err(|_| "record key is too short")?;
+        let seq = key::last_u64(&key).map_err(failed)?;
         let id = u64::from_be_bytes(id);
         let is_page = key.len() > key::receipt(id, seq).len();
         if is_page {

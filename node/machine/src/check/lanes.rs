@@ -21,7 +21,9 @@ pub(super) fn check(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run]) -> Re
             }
         }
     }
-    let (mut parked, mut next, mut queued) = (0, Vec::new(), 0);
+    let mut parked = 0;
+    let mut next = Vec::new();
+    let mut queued = 0;
     for (lane_id, lane) in lanes::list(store, id, usize::MAX).map_err(failed)? {
         let members = members.remove(&lane_id).unwrap_or_default();
         check_lane(id, sub, &lane, &members)

@@ -20,7 +20,8 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Que
     }
     let Some(state) = queue.log else { return ensure(open.is_empty(), || format!("{id:?} is no log")) };
     view.expected.extend((state.due_ms != 0).then(|| key::deadline_compaction(state.due_ms, id).to_vec()));
-    let (mut counted, mut latest) = (BTreeMap::<u64, u64>::new(), BTreeMap::new());
+    let mut counted = BTreeMap::<u64, u64>::new();
+    let mut latest = BTreeMap::new();
     let chunks = scan(store, &key::of_queue(Table::Chunk, id))?;
     let described = scan(store, &key::log_rows(id, LogRow::Chunk))?.len();
     ensure(described == chunks.len(), || format!("{id:?} describes {described} of {} blocks", chunks.len()))?;
@@ -51,8 +52,8 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Que
     for kind in [LogRow::Open, LogRow::Aborted] {
         let mut firsts = Vec::new();
         for (place, value) in scan(store, &key::log_rows(id, kind))? {
-            let (first, chunks) =
-                (key::last_u64(&place).map_err(failed)?, row::to_u64(&value).map_err(failed)?);
+            let first = key::last_u64(&place).map_err(failed)?;
+            let chunks = row::to_u64(&value).map_err(failed)?;
             let stored = counted.get(&first).copied().unwrap_or(0);
             ensure(chunks == stored, || {
                 format!("{id:?}: transaction {first} counts {chunks} of {stored} blocks")

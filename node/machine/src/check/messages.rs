@@ -43,7 +43,8 @@ fn ids(store: &impl Read, id: QueueId) -> Result<(), String> {
 }
 
 pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Queue) -> Result<(), String> {
-    let (mut end, mut saved) = (1, 0);
+    let mut end = 1;
+    let mut saved = 0;
     let rows = scan(store, &key::of_queue(Table::Chunk, id))?;
     let bodies = scan(store, &key::of_queue(Table::Body, id))?.len();
     // Deleted chunks leave theirs to messages that are still to be forwarded.

@@ -58,12 +58,10 @@ pub(super) fn check_tenants(
     let throttled: u64 = counted.values().map(|counts| counts.1).sum();
     ensure(sub.throttled == throttled, || format!("{id:?} miscounts its {throttled} throttled messages"))?;
     for (place, value) in scan(store, &key::of_sub(Table::Tenant, id))? {
-        let (number, tenant): (_, Tenant) =
-            (key::last_u64(&place).map_err(failed)?, row::decode(&place, value).map_err(failed)?);
-        let (all, is_limited) = (
-            key::throttled_of(id, number),
-            limits::reached(store, (id, sub), number).map_err(failed)?.is_some(),
-        );
+        let number = key::last_u64(&place).map_err(failed)?;
+        let tenant: Tenant = row::decode(&place, value).map_err(failed)?;
+        let all = key::throttled_of(id, number);
+        let is_limited = limits::reached(store, (id, sub), number).map_err(failed)?.is_some();
         let first = store.first(&all, &all.end()).map_err(failed)?.filter(|_| !is_limited);
         let is_next = sub.is_rethrottling
             || tenant.next == first.as_ref().map_or(&[][..], |(row, _)| key::turn_of(row));

@@ -16,13 +16,15 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
     let mut pins: BTreeMap<(QueueId, u64), u64> = BTreeMap::new();
     let mut outboxes: BTreeMap<QueueId, u64> = BTreeMap::new();
     for (place, value) in scan(store, &key::all(Table::Outbox))? {
-        let (outbox, mut messages): (Outbox, _) = (row::decode(&place, value).map_err(failed)?, 0);
+        let outbox: Outbox = row::decode(&place, value).map_err(failed)?;
+        let mut messages = 0;
         let place = Key::read(&place).map_err(failed)?;
         *outboxes.entry(key::source_of_outbox(&place).map_err(failed)?).or_default() += 1;
         view.expected.insert(key::deadline_outbox(outbox.due_ms, outbox.id, &place).to_vec());
         for (key, value) in scan(store, &key::all_pending(outbox.id))? {
             let of: Unsent = row::decode(&key, value).map_err(failed)?;
-            let (count, bytes) = (of.count() as u64, of.bytes(of.count()));
+            let count = of.count() as u64;
+            let bytes = of.bytes(of.count());
             let (queue, first) = of.body();
             let body = store.get(&key::body(queue, first)).map_err(failed)?;
             let body =
@@ -34,7 +36,8 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
             })?;
             let sum = pending.entry(of.source()).or_default();
             let inbound = if of.is_inbound() { count } else { 0 };
-            (*sum, messages) = ((sum.0 + count, sum.1 + bytes, sum.2 + inbound), messages + count);
+            *sum = (sum.0 + count, sum.1 + bytes, sum.2 + inbound);
+            messages = messages + count;
             *pins.entry(of.body()).or_default() += 1;
         }
         ensure(messages > 0 && messages == outbox.messages, || format!("{outbox:?} has {messages} copies"))?;
@@ -50,8 +53,8 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
         ensure(queue.outboxes == counted, || format!("{id:?} miscounts its {counted} outboxes"))?;
     }
     for (key, value) in scan(store, &key::all(Table::Namespace))? {
-        let (row, id): (Namespace, _) =
-            (row::decode(&key, value).map_err(failed)?, Fields::of(&key).u32().map_err(failed)?);
+        let row: Namespace = row::decode(&key, value).map_err(failed)?;
+        let id = Fields::of(&key).u32().map_err(failed)?;
         let inbound: u64 =
             pending.iter().filter(|(queue, _)| queue.namespace == id).map(|(_, sum)| sum.2).sum();
         ensure(row.inbound == inbound, || format!("{row:?} has {inbound} blocked copies of publishes"))?;
@@ -64,7 +67,8 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
 /// Adds the references of links and staged messages, and checks the shared bodies.
 fn count_shared(store: &impl Read, pins: &mut BTreeMap<(QueueId, u64), u64>) -> Result<(), String> {
     for (key, value) in scan(store, &key::all(Table::Link))? {
-        let (link, (queue, first)): (Link, _) = (row::decode(&key, value).map_err(failed)?, place_of(&key)?);
+        let link: Link = row::decode(&key, value).map_err(failed)?;
+        let (queue, first) = place_of(&key)?;
         let body = shared::read(store, queue.namespace, link.shared).map_err(failed)?;
         let has_rest = store.get(&key::body(queue, first)).map_err(failed)?.is_some();
         ensure(has_rest && body.len() == link.bytes as usize, || format!("{queue:?} has a stray {link:?}"))?;
@@ -94,7 +98,8 @@ fn place_of(key: &[u8]) -> Result<(QueueId, u64), String> {
 fn check_pins(store: &impl Read, mut expected: BTreeMap<(QueueId, u64), u64>) -> Result<(), String> {
     let mut pinned: BTreeMap<u32, u64> = BTreeMap::new();
     for (key, value) in scan(store, &key::all(Table::Pin))? {
-        let (pin, (queue, chunk)): (Pin, _) = (row::decode(&key, value).map_err(failed)?, place_of(&key)?);
+        let pin: Pin = row::decode(&key, value).map_err(failed)?;
+        let (queue, chunk) = place_of(&key)?;
         let has = |key: Key| store.get(&key).map(|row| row.is_some()).map_err(failed);
         let is_orphan = !has(key::chunk(queue, chunk))? && !has(key::garbage_body(queue, chunk))?;
         ensure(

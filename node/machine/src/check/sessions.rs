@@ -21,11 +21,13 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
     }
     // These released versions may collect an expired queue's leases before its consumers, which are unusable.
     let sweeps_early = (EXCHANGES..JOINS).contains(&crate::read::active_version(store).map_err(failed)?);
-    let (mut waiting, mut attached) = (0, BTreeMap::new());
+    let mut waiting = 0;
+    let mut attached = BTreeMap::new();
     for (key, value) in &consumers {
         let id = key::last_u64(key).map_err(failed)?;
         let row: Consumer = row::decode(key, value.clone()).map_err(failed)?;
-        let (sub, seat) = (row.sub_id(), row.seat_id());
+        let sub = row.sub_id();
+        let seat = row.seat_id();
         let follows = || is_there(store, &key::following(seat));
         let is_here = view.subs.get(&sub).is_some_and(|its| its.seat == seat.sub);
         let comes = || is_there(store, &key::ending(seat)).and_then(|ends| Ok(ends || follows()?));

@@ -61,7 +61,8 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(),
 
 fn disjoint(id: SubId, sub: &Sub, runs: &[Run]) -> Result<(), String> {
     for pair in runs.windows(2) {
-        let (left, right) = (&pair[0], &pair[1]);
+        let left = &pair[0];
+        let right = &pair[1];
         ensure(left.end() <= right.first, || {
             format!("{id:?}: message ranges {left:?} and {right:?} overlap")
         })?;

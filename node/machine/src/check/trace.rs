@@ -8,7 +8,8 @@ use crate::tables::{Table, key};
 pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
     for (id, queue) in &view.queues {
         let rows = scan(store, &key::of_queue(Table::Trace, *id))?;
-        let (mut bytes, count) = (0, rows.len() as u64);
+        let mut bytes = 0;
+        let count = rows.len() as u64;
         for (at, (key, value)) in (0..).zip(rows) {
             let number = key::last_u64(&key).map_err(failed)?;
             let expected = queue.traced_last.wrapping_add(1 + at).wrapping_sub(count);

@@ -30,7 +30,8 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
 
 /// Checks the outboxes, and adds the references of their parcels to `pins`.
 pub(super) fn count(store: &impl Read, pins: &mut BTreeMap<(QueueId, u64), u64>) -> Result<(), String> {
-    let (mut counted, parcels) = (BTreeMap::<_, (u64, u64)>::new(), scan(store, &key::all(Table::Parcel))?);
+    let mut counted = BTreeMap::<_, (u64, u64)>::new();
+    let parcels = scan(store, &key::all(Table::Parcel))?;
     let orders = scan(store, &key::all(Table::TransitOrder))?.len();
     ensure(orders == parcels.len(), || format!("outboxes list {orders} of {} parcels", parcels.len()))?;
     let mut indexed = Vec::new();
@@ -57,8 +58,8 @@ pub(super) fn count(store: &impl Read, pins: &mut BTreeMap<(QueueId, u64), u64>)
         "the indexes list the wrong parcels".into()
     })?;
     for (place, value) in scan(store, &key::all(Table::Transit))? {
-        let (row, sum): (Transit, _) =
-            (row::decode(&place, value).map_err(failed)?, counted.remove(&place[..]));
+        let row: Transit = row::decode(&place, value).map_err(failed)?;
+        let sum = counted.remove(&place[..]);
         ensure(sum == Some((row.messages, row.bytes)), || format!("{row:?} holds {sum:?}"))?;
     }
     ensure(counted.is_empty(), || "parcels have no outbox".into())

@@ -8,7 +8,8 @@ use crate::tables::row::{self, Access, Caller};
 use crate::tables::{Table, key};
 
 pub(super) fn check(store: &impl Read) -> Result<(), String> {
-    let (mut counted, mut callers) = (Access::default(), BTreeMap::new());
+    let mut counted = Access::default();
+    let mut callers = BTreeMap::new();
     for (key, value) in scan(store, &key::all(Table::User))? {
         let row: row::User = row::decode(&key, value).map_err(failed)?;
         counted.users += 1;

@@ -62,7 +62,9 @@ impl View {
 }
 
 pub(super) fn scan(store: &impl Read, prefix: &Key) -> Result<Rows, String> {
-    let (mut rows, mut from, end) = (Vec::new(), prefix.to_vec(), prefix.end());
+    let mut rows = Vec::new();
+    let mut from = prefix.to_vec();
+    let end = prefix.end();
     while let Some((key, value)) = store.first(&from, &end).map_err(failed)? {
         from = [&key[..], &[0]].concat();
         rows.push((key, value));

@@ -97,7 +97,8 @@ impl Taken {
         if queues.is_empty() {
             return Self::default();
         }
-        let (mut parts, mut length) = (Vec::new(), 0);
+        let mut parts = Vec::new();
+        let mut length = 0;
         for (messages, place) in queues.into_values().flatten() {
             *place = length as u32 + 1;
             length += messages.len();

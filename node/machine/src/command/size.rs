@@ -61,7 +61,8 @@ impl Measured {
         for part in op.batches().filter(|part| part.messages.len() >= policy.batch_bytes_min) {
             let setting = setting(part.queue, part.lengths, part.messages);
             if let Some(compressed) = compress(setting, policy, part.lengths, part.messages) {
-                (*part.messages, is_changed) = (compressed, true);
+                *part.messages = compressed;
+                is_changed = true;
             }
         }
         if is_changed {

@@ -44,7 +44,8 @@ impl<'a> Block<'a> {
         let length = |at: usize| Some(u32::from_le_bytes(*header[at..].first_chunk()?) as usize);
         let codec = Compression::try_from(i32::from(header[MAGIC.len()])).ok()?;
         let (heads, rest) = rest.split_at_checked(length(8)?)?;
-        let (data, plain_bytes) = (rest.get(..length(12)?)?, length(4)?);
+        let data = rest.get(..length(12)?)?;
+        let plain_bytes = length(4)?;
         let is_valid = header.starts_with(&MAGIC)
             && matches!(codec, Compression::Lz4 | Compression::Zstd)
             && (1..=PUBLISH_BYTES_MAX).contains(&plain_bytes);

@@ -52,7 +52,8 @@ pub fn compress(setting: Compression, policy: Policy, lengths: &[u32], plain: &[
     if is_sampled && writer.compress(&plain[..SAMPLE_BYTES])? >= SAMPLE_BYTES {
         return None;
     }
-    let (mut out, mut rest) = (Vec::new(), plain);
+    let mut out = Vec::new();
+    let mut rest = plain;
     // A long batch may become several chunks, and each needs whole blocks.
     for mut lengths in lengths.chunks(CHUNK_MESSAGES_WITH_ROWS_MAX) {
         while !lengths.is_empty() {
@@ -69,7 +70,8 @@ pub fn compress(setting: Compression, policy: Policy, lengths: &[u32], plain: &[
 fn block_messages(lengths: &[u32], block_bytes: usize) -> usize {
     let mut bytes = 0;
     let fits = |length: &&u32| {
-        let (before, length) = (bytes, **length as usize);
+        let before = bytes;
+        let length = **length as usize;
         bytes += length;
         before == 0 || length == 0 || bytes <= block_bytes
     };
@@ -110,7 +112,8 @@ pub(crate) fn is_well_formed(lengths: &[u32], stored: &Bytes) -> bool {
     if !is_compressed(stored) {
         return true;
     }
-    let (mut lengths, mut stored_bytes) = (lengths.iter(), 0);
+    let mut lengths = lengths.iter();
+    let mut stored_bytes = 0;
     for (_, Block { stored: whole, mut heads, plain_bytes, .. }) in blocks(stored) {
         let mut bytes = 0;
         while !heads.is_empty() {
@@ -150,7 +153,9 @@ pub(crate) fn slice(lengths: &[u32], stored: &Bytes, some: Range<usize>) -> Resu
     }
     let from = total(&lengths[..some.start]);
     let bytes = from..from + total(&lengths[some.clone()]);
-    let (mut count, mut at, mut begin) = (0, 0, None);
+    let mut count = 0;
+    let mut at = 0;
+    let mut begin = None;
     for (_, block) in blocks(stored) {
         if count == some.start {
             begin = Some(at);

@@ -25,7 +25,8 @@ fn every_range_of_a_compressed_batch_reads_back_unchanged() {
     for codec in CODECS {
         let stored = compress(codec, Policy::EVERYTHING, &lengths, &plain).expect("it is compressed");
         assert!(is_well_formed(&lengths, &stored) && blocks(&stored).count() > 4);
-        let (body, mut still_compressed) = (Body::new(stored.clone()), 0);
+        let body = Body::new(stored.clone());
+        let mut still_compressed = 0;
         for (from, to) in (0..=24).flat_map(|to| (0..=to).map(move |from| (from, to))) {
             let bytes = total(&lengths[..from])..total(&lengths[..to]);
             assert_eq!(body.plain(bytes.clone()).expect("it is intact"), plain[bytes.clone()]);
@@ -107,7 +108,8 @@ fn reading_one_message_decompresses_only_its_block() {
     assert!(blocks(&stored).all(|(_, block)| block.plain_bytes <= Policy::DEFAULT.block_bytes));
     let mut damaged = stored.to_vec();
     damaged[16] ^= 1;
-    let (body, last) = (Body::new(damaged.into()), total(&lengths[..2999])..plain.len());
+    let body = Body::new(damaged.into());
+    let last = total(&lengths[..2999])..plain.len();
     assert_eq!(body.plain(last.clone()).expect("its block is intact"), plain[last]);
     assert!(body.plain(0..total(&lengths[..2])).is_err());
 }

@@ -18,7 +18,8 @@ use crate::tx::Tx;
 
 /// The classes of a message by each prefix of `names`, coarsest first.
 fn classes(message: &Message, names: &[String]) -> Vec<Class> {
-    let (keys, mut hash) = (message.routing_keys(), 0);
+    let keys = message.routing_keys();
+    let mut hash = 0;
     for key in &keys {
         hash = XxHash3_64::oneshot_with_seed(hash, key.as_bytes());
     }

@@ -21,7 +21,8 @@ pub(crate) struct DeadRoutes {
 impl DeadRoutes {
     pub(crate) fn of<S: Store>(tx: &Tx<'_, S>, namespace: u32, copy: &Message) -> Result<Self, Stop> {
         let mut walk = Walk::of_dead_letter(tx, namespace);
-        let (working, mut stopped) = (walk.targets(tx, copy)?, Vec::new());
+        let working = walk.targets(tx, copy)?;
+        let mut stopped = Vec::new();
         if tx.version >= OUTBOXES && walk.has_met_stopped() {
             walk = Walk::of_dead_letter(tx, namespace).ignoring_owners();
             let all = walk.targets(tx, copy)?;

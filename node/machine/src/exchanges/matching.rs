@@ -97,7 +97,9 @@ fn words(text: &str) -> impl Iterator<Item = &str> + Clone {
 
 /// Backtracks only to the last `#`, so that no pattern takes exponential time.
 fn matches_topic(pattern: &str, key: &str) -> bool {
-    let (mut pattern, mut key, mut retry) = (words(pattern), words(key), None);
+    let mut pattern = words(pattern);
+    let mut key = words(key);
+    let mut retry = None;
     loop {
         let wanted = pattern.next();
         if wanted == Some("#") {
@@ -110,7 +112,8 @@ fn matches_topic(pattern: &str, key: &str) -> bool {
             (.., None) => return false,
             (.., Some((after, rest))) => {
                 rest.next();
-                (pattern, key) = (after.clone(), rest.clone());
+                pattern = after.clone();
+                key = rest.clone();
             }
         }
     }

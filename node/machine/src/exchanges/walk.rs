@@ -109,7 +109,8 @@ impl<'m> Walk<'m> {
         if names.len() as u64 > limit && !(self.is_dead_letter && tx.version >= OUTBOXES) {
             return Err(Refusal::LimitReached { what: "queues for one message", limit }.into());
         }
-        let (namespace, mut targets) = (self.namespace, Vec::new());
+        let namespace = self.namespace;
+        let mut targets = Vec::new();
         for name in names {
             let Ok(valid) = Name::queue("queue", &name) else { continue };
             targets.extend(crate::lookup::find_queue(&tx.rows, namespace, valid)?.map(|id| (name, id)));
@@ -144,14 +145,18 @@ impl<'m> Walk<'m> {
         keys: &[Cow<'_, str>],
         message: &Message,
     ) -> Result<(BTreeSet<String>, bool), Stop> {
-        let (mut queues, mut by_headers, mut headers) = (BTreeSet::new(), false, Headers::default());
-        let (mut next, mut seen) = (BTreeSet::from([first.to_owned()]), BTreeSet::new());
+        let mut queues = BTreeSet::new();
+        let mut by_headers = false;
+        let mut headers = Headers::default();
+        let mut next = BTreeSet::from([first.to_owned()]);
+        let mut seen = BTreeSet::new();
         while let Some(name) = next.pop_first() {
             if !seen.insert(name.clone()) {
                 continue;
             }
             let Some(row) = super::find(&tx.rows, self.namespace, &name)? else { continue };
-            let (kind, mut is_routed) = (row.exchange.kind(), false);
+            let kind = row.exchange.kind();
+            let mut is_routed = false;
             if kind == ExchangeKind::Headers && !std::mem::replace(&mut by_headers, true) {
                 headers = Headers::of(message, tx.version >= OUTBOXES);
                 tx.rows.work(if tx.version >= OUTBOXES { headers.len() as u64 / 4 } else { 0 });

@@ -41,7 +41,8 @@ enum Progress {
 
 /// Has compaction run at this time, or earlier.
 pub(crate) fn wake<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, at_ms: u64) -> Result<(), StoreError> {
-    let (log, at_ms) = (state(tx, id)?, at_ms.max(1));
+    let log = state(tx, id)?;
+    let at_ms = at_ms.max(1);
     let before = log.due_ms;
     if log.compaction.is_none() || (1..=at_ms).contains(&before) {
         return Ok(());
@@ -274,7 +275,8 @@ pub(crate) fn keys(
     chunk: &Chunk,
     positions: std::ops::Range<u64>,
 ) -> Result<Vec<(u64, u128, bool)>, StoreError> {
-    let (body, mut found) = (chunk::body(rows, id, chunk)?, Vec::new());
+    let body = chunk::body(rows, id, chunk)?;
+    let mut found = Vec::new();
     for position in positions {
         let fields = RecordFields::of(chunk.head(&body, position)?);
         found.extend(fields.has_key().then(|| (position, hash_of(&fields.key), fields.has_null_body)));

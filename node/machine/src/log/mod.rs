@@ -64,14 +64,16 @@ impl Hidden {
 
 /// Records a new chunk, if its queue is a log.
 pub(crate) fn note<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -> Result<(), StoreError> {
-    let (Appending { time_ms, transaction, byte_weight }, now_ms) = (tx.appending, tx.now_ms);
+    let Appending { time_ms, transaction, byte_weight } = tx.appending;
+    let now_ms = tx.now_ms;
     let Some(log) = &mut tx.queue(id)?.log else { return Ok(()) };
     let time_ms = time_ms.unwrap_or(now_ms);
     log.latest_ms = log.latest_ms.max(time_ms);
     if log.undecided == 0 {
         log.undecided = transaction;
     }
-    let (latest_ms, compaction) = (log.latest_ms, log.compaction);
+    let latest_ms = log.latest_ms;
+    let compaction = log.compaction;
     let mut info = LogChunk { time_ms, latest_ms, transaction, ..LogChunk::default() };
     if log.size.is_some() {
         let stored = size::byte_weight(chunk.bytes(chunk.first, chunk.end()), chunk.compressed_bytes());

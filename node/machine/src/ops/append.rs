@@ -136,7 +136,10 @@ impl Plan<'_> {
         let is_cut = known.iter().any(Option::is_some) && known.iter().any(Option::is_none);
         let plain = if is_cut { Some(messages.plain(tx)?) } else { None };
         let Messages { lengths, attributes, .. } = messages;
-        let (mut positions, mut superseded, mut at, mut offset) = (Vec::new(), Vec::new(), 0, 0);
+        let mut positions = Vec::new();
+        let mut superseded = Vec::new();
+        let mut at = 0;
+        let mut offset = 0;
         let row = tx.queue(queue)?;
         let have_rows = attributes & (IDENTIFIED | EXPIRES) != 0
             || row.settings.retain.latest_per_key
@@ -160,7 +163,8 @@ impl Plan<'_> {
             let (first, older) = write(tx, queue, part)?;
             superseded.extend(older);
             push(&mut positions, first, (end - at) as u64, false);
-            (at, offset) = (end, offset + size);
+            at = end;
+            offset = offset + size;
         }
         if positions.iter().any(|run| !run.duplicate) {
             let new = known.iter().filter(|known| known.is_none()).count();
@@ -238,7 +242,8 @@ pub(super) fn write<S: Store>(
 /// What the queue has to know of the messages, if there is anything to know.
 fn columns(messages: Messages<'_>, now_ms: u64, settings: &QueueSettings, priority_max: u32) -> Columns {
     let mut columns = Columns { forwarded: messages.forwarded, ..Columns::default() };
-    let (ttl_ms, hashed) = (settings.ttl_ms, settings.retain.latest_per_key);
+    let ttl_ms = settings.ttl_ms;
+    let hashed = settings.retain.latest_per_key;
     let attributes = messages.attributes | if hashed { KEYED } else { 0 };
     if attributes & (KEYED | DELAYED | EXPIRES | PRIORITISED | IDENTIFIED) == 0 {
         if ttl_ms != 0 {

@@ -27,7 +27,8 @@ pub(crate) fn attach<S: Store>(tx: &mut Tx<'_, S>, command: Attach) -> Done {
     let known = row::get_u64(&tx.rows, &key::consumer_name(queue.namespace, session))?;
     let its = known.map_or(Ok(None), |consumer| tx.sub_of(consumer))?;
     let resumed = known.filter(|_| its == Some(sub));
-    let (before, role) = (resumed.map(|id| tx.consumer(id).map(Consumer::role)).transpose()?, command.role());
+    let before = resumed.map(|id| tx.consumer(id).map(Consumer::role)).transpose()?;
+    let role = command.role();
     check_role(tx.sub(sub)?, before, role, &command.queue)?;
     if role == Role::Exclusive && command.namespace.contains('@') && tx.queue(queue)?.partitions() > 0 {
         return Err(super::partition_queue::exclusive().into());
@@ -48,12 +49,15 @@ pub(crate) fn attach<S: Store>(tx: &mut Tx<'_, S>, command: Attach) -> Done {
     tx.set_consumer(consumer, |row| {
         if let Some(row) = row {
             row.generation += 1;
-            (row.credit, row.away) = (credit, Away::No.into());
+            row.credit = credit;
+            row.away = Away::No.into();
             row.credit_bytes = credit_bytes;
             row.session_timeout_ms = session_timeout_ms;
             row.label = command.name;
             row.role = role.into();
-            (row.priority, row.discards, row.standby) = (command.priority, command.discards, standby);
+            row.priority = command.priority;
+            row.discards = command.discards;
+            row.standby = standby;
         }
     })?;
     standby::elect(tx, sub)?;
@@ -103,7 +107,8 @@ fn check_role(sub: &Sub, before: Option<Role>, role: Role, queue: &str) -> Resul
 
 /// How long the session outlives its stream.
 pub(crate) fn session_timeout_ms(given: u64) -> Result<u64, Refusal> {
-    let (least, most) = (SESSION_TIMEOUT_MS_MIN, SESSION_TIMEOUT_MS_MAX);
+    let least = SESSION_TIMEOUT_MS_MIN;
+    let most = SESSION_TIMEOUT_MS_MAX;
     in_range("session_timeout_ms", given, SESSION_TIMEOUT_MS_DEFAULT, least, most)
 }
 

@@ -67,7 +67,8 @@ fn unfinished<S: Store>(
     queue: QueueId,
     (name, named): (&str, (u64, &str)),
 ) -> Result<(u64, Vec<(SubId, Run)>), Stop> {
-    let (position, mut found) = (position_of(tx, queue, named)?, Vec::new());
+    let position = position_of(tx, queue, named)?;
+    let mut found = Vec::new();
     for sub in tx.queue(queue)?.subs.clone() {
         let id = SubId { queue, sub };
         if position >= tx.sub(id)?.seen_end(u64::MAX) {

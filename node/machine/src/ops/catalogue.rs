@@ -34,7 +34,8 @@ fn raise<S: Store>(tx: &mut Tx<'_, S>, progress: Progress) -> Result<(), StoreEr
 }
 
 pub(crate) fn put_layout<S: Store>(tx: &mut Tx<'_, S>, PutLayout { mut layout }: PutLayout) -> Done {
-    let (mut progress, before) = (read::catalogue_progress(&tx.rows)?, read::layout(&tx.rows)?);
+    let mut progress = read::catalogue_progress(&tx.rows)?;
+    let before = read::layout(&tx.rows)?;
     if progress.shard != 0 {
         return Err(Refusal::AccessChanged.into());
     }
@@ -60,7 +61,8 @@ pub(crate) fn put_layout<S: Store>(tx: &mut Tx<'_, S>, PutLayout { mut layout }:
 }
 
 pub(crate) fn place_namespace<S: Store>(tx: &mut Tx<'_, S>, command: &PlaceNamespace) -> Done {
-    let (name, progress) = (Name::stored_namespace("name", &command.name)?, owned(tx)?);
+    let name = Name::stored_namespace("name", &command.name)?;
+    let progress = owned(tx)?;
     if lookup::find_namespace(&tx.rows, name)?.is_some() || find(tx, name)?.is_some() {
         return Err(Refusal::NamespaceExists(command.name.clone()).into());
     }
@@ -72,7 +74,8 @@ pub(crate) fn place_namespace<S: Store>(tx: &mut Tx<'_, S>, command: &PlaceNames
     let floor = unbury(tx, &mut all, name)?.into();
     all.placed += 1;
     tx.put_message(&key::namespaces(), &all)?;
-    let (quotas, shards) = (command.quotas, vec![command.shard]);
+    let quotas = command.quotas;
+    let shards = vec![command.shard];
     let placement =
         Placement { name: command.name.clone(), revision: 1, quotas, shards, is_closing: false, floor };
     store(tx, name, &placement, progress)
@@ -84,21 +87,24 @@ pub(super) fn find<S: Store>(tx: &Tx<'_, S>, name: Name<'_>) -> Result<Option<Pl
 
 /// [`PutNamespace`] of a placed namespace. A deletion only begins, since its shard knows whether it is empty.
 pub(super) fn put_placed<S: Store>(tx: &mut Tx<'_, S>, command: &PutNamespace, old: Placement) -> Done {
-    let (name, progress, given) =
-        (Name::stored_namespace("name", &command.name)?, owned(tx)?, command.revision);
+    let name = Name::stored_namespace("name", &command.name)?;
+    let progress = owned(tx)?;
+    let given = command.revision;
     if given == 0 {
         return Err(Refusal::NamespaceExists(old.name).into());
     }
     if given != old.revision || old.is_closing {
         return Err(Refusal::RevisionChanged { given, current: old.revision }.into());
     }
-    let (quotas, is_closing) = (command.quotas.unwrap_or(old.quotas), command.quotas.is_none());
+    let quotas = command.quotas.unwrap_or(old.quotas);
+    let is_closing = command.quotas.is_none();
     store(tx, name, &Placement { revision: given.saturating_add(1), quotas, is_closing, ..old }, progress)
 }
 
 pub(crate) fn close_placement<S: Store>(tx: &mut Tx<'_, S>, command: &ClosePlacement) -> Done {
-    let (name, progress, given) =
-        (Name::stored_namespace("name", &command.name)?, owned(tx)?, command.revision);
+    let name = Name::stored_namespace("name", &command.name)?;
+    let progress = owned(tx)?;
+    let given = command.revision;
     let old = find(tx, name)?.ok_or_else(|| Refusal::UnknownNamespace(command.name.clone()))?;
     if given != old.revision || !old.is_closing {
         return Err(Refusal::RevisionChanged { given, current: old.revision }.into());

@@ -96,7 +96,8 @@ impl Copies {
             stored,
             offset: None,
         };
-        let (all, is_dead_letter) = (staged.messages.into_iter().map(one).collect(), !of.is_published());
+        let all = staged.messages.into_iter().map(one).collect();
+        let is_dead_letter = !of.is_published();
         let Unsent { namespace, staged, .. } = *of;
         Ok(Self { namespace, all, is_dead_letter, is_copy: true, staged, ..Self::default() })
     }

@@ -48,7 +48,8 @@ pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) 
 
     let created_at_ms = tx.now_ms;
     tx.rows.insert(&name_key, row::of_u64(id.queue))?;
-    let (queue, next_position) = (queue_settings, former.next_position);
+    let queue = queue_settings;
+    let next_position = former.next_position;
     let is_recent = |time_ms: u64| created_at_ms < time_ms.saturating_add(LOST_OFFSETS_MS);
     let may_replace_lost =
         tx.version >= JOINS && loss_time_ms(next_position.max(ids.numbers_from)).is_some_and(is_recent);

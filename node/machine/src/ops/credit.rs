@@ -15,7 +15,8 @@ pub(crate) fn credit<S: Store>(tx: &mut Tx<'_, S>, command: Credit) -> Done {
     let credit = credit_in(tx.sub(sub)?, command.credit);
     tx.set_consumer(command.consumer, |row| {
         if let Some(row) = row {
-            (row.credit, row.away) = (credit, command.away);
+            row.credit = credit;
+            row.away = command.away;
         }
     })?;
     tx.touch(sub);

@@ -36,7 +36,8 @@ pub(super) fn publish<S: Store>(
         Ok(prepared) => prepared,
         Err(why) => return Ok(Sent::Dropped(why)),
     };
-    let (keeps, until) = (tx.version >= OUTBOXES, tx.rows.touched() + COMMAND_ROWS_MAX);
+    let keeps = tx.version >= OUTBOXES;
+    let until = tx.rows.touched() + COMMAND_ROWS_MAX;
     let DeadRoutes { working, stopped, headers, delay_ms } = match DeadRoutes::of(tx, of.namespace, &copy) {
         Ok(routes) if keeps || !routes.working.is_empty() => routes,
         Ok(_) | Err(Stop::Refused(_)) => return Ok(Sent::Blocked(Blocked::Unroutable)),
@@ -71,7 +72,8 @@ pub(super) fn publish<S: Store>(
         let fresh = all.into_iter().filter(|queue| !visited.contains(queue));
         fresh.map(|queue| Target { queue, numbers: vec![0] }).collect::<Vec<_>>()
     });
-    let (fresh, like) = (working.len() + stopped.len(), fan_out::like(of, number));
+    let fresh = working.len() + stopped.len();
+    let like = fan_out::like(of, number);
     let mut copies = Copies::of_dead_letter(tx, of.namespace, copy, fresh)?;
     let sent = spread(tx, &mut copies, &like, &working, until)?;
     if !stopped.is_empty() && !planted(Bug::StoppedBindingSkipped) {
@@ -92,8 +94,8 @@ fn others_may_pass<S: Store>(
     if exchange.is_empty() || why != Blocked::Unroutable {
         return Ok(exchange.is_empty() && why != Blocked::Unspecified);
     }
-    let (bindings, row) =
-        (key::bindings_from(of.namespace, exchange), exchanges::find(&tx.rows, of.namespace, exchange)?);
+    let bindings = key::bindings_from(of.namespace, exchange);
+    let row = exchanges::find(&tx.rows, of.namespace, exchange)?;
     Ok(row.is_some_and(|row| !row.exchange.alternate.is_empty())
         || tx.rows.first(&bindings, &bindings.end())?.is_some())
 }
@@ -108,7 +110,8 @@ fn spread<S: Store>(
 ) -> Result<Sent, StoreError> {
     // It must not overtake an earlier dead letter whose fan-out is not complete.
     let at_once = if outbox::exists(tx, of)? { 0 } else { tx.copies_at_once().min(targets.len()) };
-    let (mut result, mut done) = (Sent::HandedOn, 0);
+    let mut result = Sent::HandedOn;
+    let mut done = 0;
     while done < at_once && tx.rows.touched() <= until {
         result = match fan_out::first_attempt(tx, copies, of, &targets[done])? {
             Sent::HandedOn => result,
@@ -164,14 +167,16 @@ fn prepare<S: Store>(
     to: &DeadLetter,
     message: &Message,
 ) -> Result<(Message, Vec<String>), &'static str> {
-    let (exchange, keys) = (message.exchange(), message.routing_keys());
+    let exchange = message.exchange();
+    let keys = message.routing_keys();
     // A message that was published straight to the queue has its name as the routing key.
     let routing_key = if exchange.is_empty() && message.values(ROUTING_KEY_HEADER).next().is_none() {
         &of.from_queue
     } else {
         &*keys[0]
     };
-    let (queue, reason) = (of.from_queue.as_str(), of.on().as_word());
+    let queue = of.from_queue.as_str();
+    let reason = of.on().as_word();
     // A client that publishes a message again starts its history anew.
     let earlier = message.values(DEATH_HEADER).filter(|_| of.were_forwarded);
     let mut deaths: Vec<Death<'_>> = earlier.filter_map(|value| Death::parse(value)).collect();

@@ -22,7 +22,8 @@ pub(super) fn of<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, name: &str) -> Resul
     let key_partitions = tx.namespace(id.namespace)?.key_partitions;
     let mut found = Definition { name: name.into(), key_partitions, ..Definition::default() };
     let Some(row) = tx.find_queue(id)? else { return Ok(found) };
-    (found.partitions, found.queue) = (row.partitions(), row.settings);
+    found.partitions = row.partitions();
+    found.queue = row.settings;
     found.origin = row.origin().unwrap_or(0);
     found.log = if row.log.is_some() { super::log_settings(&tx.rows, id)? } else { None };
     if found.log.is_some() && tx.version >= crate::versions::JOINS {
@@ -52,13 +53,15 @@ pub(super) fn set_partitions<S: Store>(
     (count, origin): (u32, u64),
 ) -> Result<(), Stop> {
     let (namespace, own) = partitions::split(namespace);
-    let (namespace, own) = (namespace.into(), own.unwrap_or(0));
+    let namespace = namespace.into();
+    let own = own.unwrap_or(0);
     let before = tx.queue(id)?.partitioning.take();
     let has_joins = tx.version >= crate::versions::JOINS;
     let counts = tx.namespace(id.namespace)?;
     counts.is_partitioned_since_joins |= has_joins && counts.partitioned_queues == 0;
     counts.partitioned_queues += u64::from(before.is_none());
-    let (name_text, before) = (name.into(), before.unwrap_or_default());
+    let name_text = name.into();
+    let before = before.unwrap_or_default();
     tx.queue(id)?.partitioning =
         Some(Partitioning { namespace, name: name_text, count, own, turn: 0, origin, ..before });
     let place = key::queue_name(id.namespace, Name::queue("name", name)?);
@@ -86,12 +89,13 @@ pub(super) fn adopt<S: Store>(
     namespace: &str,
     mut wanted: Definition,
 ) -> Result<(), Stop> {
-    let (space, name) = (lookup::namespace(&tx.rows, namespace)?, std::mem::take(&mut wanted.name));
+    let space = lookup::namespace(&tx.rows, namespace)?;
+    let name = std::mem::take(&mut wanted.name);
     tx.namespace(space)?.key_partitions = wanted.key_partitions;
     // Validation refuses definitions in a partition, so it gets the plain namespace.
     let (plain, own) = partitions::split(namespace);
-    let (is_wanted, mut found) =
-        (own < Some(wanted.partitions), lookup::find_queue(&tx.rows, space, Name::queue("name", &name)?)?);
+    let is_wanted = own < Some(wanted.partitions);
+    let mut found = lookup::find_queue(&tx.rows, space, Name::queue("name", &name)?)?;
     // A restored partition can have an earlier queue or subscription of the same name. What never changes in
     // one shows that it has been deleted since.
     let routes = found.map(|id| routes::of(&tx.rows, id)).transpose()?.unwrap_or_default();
@@ -118,7 +122,9 @@ pub(super) fn adopt<S: Store>(
     let of_log = wanted.log.as_ref().map(|_| Settings::default());
     let settings = main.map(|sub| sub.settings).or(of_log).ok_or(Refusal::LastSubscription)?;
     if found.is_none() {
-        let (namespace, name, queue) = (namespace.into(), name.clone(), wanted.queue);
+        let namespace = namespace.into();
+        let name = name.clone();
+        let queue = wanted.queue;
         super::create_queue(tx, &CreateQueue { namespace, name, settings, queue, ..CreateQueue::default() })?;
     }
     let (id, _) = lookup::whole_queue(&tx.rows, namespace, &name)?;
@@ -145,7 +151,8 @@ pub(super) fn adopt<S: Store>(
         adopt_sub(tx, (namespace, &name), sub, exists)?;
     }
     // Last, because a change of retention deletes what no subscription needs.
-    let (plain, queue) = (plain.into(), wanted.queue);
+    let plain = plain.into();
+    let queue = wanted.queue;
     run(tx, namespace, UpdateQueue { namespace: plain, name, queue, routes, revision: 0 })
 }
 

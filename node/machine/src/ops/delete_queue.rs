@@ -25,7 +25,8 @@ pub(crate) fn delete_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeleteQueue) 
 pub(crate) fn remove_queue<S: Store>(tx: &mut Tx<'_, S>, command: &RemoveQueue) -> Done {
     let id = lookup::queue(&tx.rows, &command.namespace, &command.name)?;
     let queue = tx.queue(id)?.clone();
-    let (mut has_consumers, mut has_messages) = (false, outbox::has_outbound(tx, id)?);
+    let mut has_consumers = false;
+    let mut has_messages = outbox::has_outbound(tx, id)?;
     for sub in &queue.subs {
         let sub = tx.sub(SubId { queue: id, sub: *sub })?;
         has_consumers |= sub.active() > 0;
@@ -50,7 +51,8 @@ pub(super) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, name: Name<'_>) 
     }
     tx.rows.delete(&key::queue_name(id.namespace, name))?;
     let Queue { subs, next_position, first_token: mut next_token, .. } = tx.queue(id)?.clone();
-    let (held, mut seats) = (subs.len() as u64, Vec::new());
+    let held = subs.len() as u64;
+    let mut seats = Vec::new();
     for sub in subs {
         let sub = SubId { queue: id, sub };
         let Sub { next_token: of_sub, seat, consumers, unseen_from, .. } = *tx.sub(sub)?;

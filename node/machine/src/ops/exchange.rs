@@ -50,15 +50,16 @@ fn replace<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, command: &DeclareExchan
         true => owner::joined(tx, &command.namespace, row.owner.as_ref())?,
         false => owner::current(tx, &command.namespace),
     };
-    (row.exchange.alternate, row.exchange.labels) =
-        (command.exchange.alternate.clone(), command.exchange.labels.clone());
+    row.exchange.alternate = command.exchange.alternate.clone();
+    row.exchange.labels = command.exchange.labels.clone();
     let bytes = TOPOLOGY_OVERHEAD_BYTES + (command.name.len() + row.exchange.encoded_len()) as u64;
     let counts = tx.namespace(namespace)?;
     let total = (counts.topology_bytes + bytes).saturating_sub(row.charged_bytes);
     if bytes > row.charged_bytes {
         quotas::check("bytes", total, counts.quotas().bytes)?;
     }
-    (counts.topology_bytes, row.charged_bytes) = (total, bytes);
+    counts.topology_bytes = total;
+    row.charged_bytes = bytes;
     Ok(tx.put_message(&key::exchange(namespace, Name::queue("name", &command.name)?), &row)?)
 }
 
@@ -73,7 +74,8 @@ fn unless_built_in(name: &str, verb: &str) -> Result<(), Refusal> {
 }
 
 pub(crate) fn remove_exchange<S: Store>(tx: &mut Tx<'_, S>, command: &RemoveExchange) -> Done {
-    let (namespace, name) = (lookup::namespace(&tx.rows, &command.namespace)?, &command.name);
+    let namespace = lookup::namespace(&tx.rows, &command.namespace)?;
+    let name = &command.name;
     exchanges::get(&tx.rows, namespace, name)?;
     unless_built_in(name, "deleted")?;
     let own = rows_under(&tx.rows, &key::bindings_from(namespace, name), BINDINGS_MAX)?;
@@ -92,7 +94,8 @@ pub(crate) fn remove_exchange<S: Store>(tx: &mut Tx<'_, S>, command: &RemoveExch
 }
 
 pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
-    let (namespace, binding) = (lookup::namespace(&tx.rows, &command.namespace)?, &command.binding);
+    let namespace = lookup::namespace(&tx.rows, &command.namespace)?;
+    let binding = &command.binding;
     let index = key::bound(namespace, binding);
     let known = tx.rows.get(&index)?;
     if command.remove {
@@ -156,7 +159,8 @@ fn charge<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, encoded: usize) -> Resul
     if tx.version < OUTBOXES {
         return Ok(0);
     }
-    let (bytes, counts) = (TOPOLOGY_OVERHEAD_BYTES + encoded as u64, tx.namespace(namespace)?);
+    let bytes = TOPOLOGY_OVERHEAD_BYTES + encoded as u64;
+    let counts = tx.namespace(namespace)?;
     // Messages may be waiting for this binding, so they must not be able to keep it out.
     quotas::check("bytes", counts.topology_bytes + bytes, counts.quotas().bytes)?;
     counts.topology_bytes += bytes;

@@ -31,7 +31,9 @@ pub(super) fn of_publishes(namespace: u32) -> Unsent {
 /// Stands for the fan-out of one of these messages, with their source and without any target yet.
 pub(super) fn like(of: &Unsent, number: usize) -> Unsent {
     let Unsent { namespace, queue, sub, on, stopped, .. } = *of;
-    let (first_position, to, dead_letter) = (of.position(number), of.to.clone(), of.dead_letter.clone());
+    let first_position = of.position(number);
+    let to = of.to.clone();
+    let dead_letter = of.dead_letter.clone();
     Unsent {
         namespace,
         queue,
@@ -126,7 +128,8 @@ pub(super) fn first_attempt<S: Store>(
         None => return Ok(Sent::HandedOn),
     };
     let mut own = Unsent { queue, only: name.clone(), ..like(of, 0) };
-    let (mut rest, mut sent) = (&numbers[..], Sent::Blocked(Blocked::NoQueue));
+    let mut rest = &numbers[..];
+    let mut sent = Sent::Blocked(Blocked::NoQueue);
     if of.stopped || outbox::exists(tx, &own)? || waiting_class(tx, copies, &own)?.is_some() {
         sent = Sent::Blocked(Blocked::Unspecified);
     } else if let Some(id) = id {

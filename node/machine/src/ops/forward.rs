@@ -49,7 +49,9 @@ pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     tx.some_unsent = Some(true); // their bodies stay
     retry_copies::retry(tx, &mut copier)?;
     let until = tx.until_at_least(FORWARD_ROWS_MIN);
-    let (begun, mut copies, mut postponed) = (tx.steps.len(), 0, 0);
+    let begun = tx.steps.len();
+    let mut copies = 0;
+    let mut postponed = 0;
     tx.steps.push(Step { time_ms: tx.now_ms, kind: Kind::Forwarded, queue: 0, sub: 0, first: 0, end: 0 });
     while copies == 0 || tx.rows.touched() < until {
         let stored = oldest(&tx.rows)?;
@@ -60,7 +62,8 @@ pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
                 None => break,
             },
         };
-        let (sent, count) = (copier.send_new(tx, &next, copies == 0, until)?, next.lengths.len());
+        let sent = copier.send_new(tx, &next, copies == 0, until)?;
+        let count = next.lengths.len();
         copies += sent as u64;
         if let Some((number, value)) = &row {
             tx.rows.remove(&key::unsent(*number), value)?;
@@ -166,7 +169,8 @@ impl Copier {
         is_first: bool,
         until: u64,
     ) -> Result<usize, StoreError> {
-        let (mut sent, count) = (0, of.lengths.len());
+        let mut sent = 0;
+        let count = of.lengths.len();
         if tx.version >= OUTBOXES && outbox::exists(tx, of)? {
             return outbox::push(tx, of.clone(), Blocked::Unspecified).map(|()| count);
         }
@@ -226,7 +230,8 @@ impl Copier {
     }
 
     fn read<S: Store>(&mut self, tx: &Tx<'_, S>, of: &Unsent, number: usize) -> Result<Message, StoreError> {
-        let (queue, chunk) = (of.source(), of.chunk);
+        let queue = of.source();
+        let chunk = of.chunk;
         let body = match self.body.take() {
             Some((known, first, body)) if (known, first) == (queue, chunk) => body,
             _ => {

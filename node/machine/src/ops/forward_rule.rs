@@ -105,6 +105,9 @@ fn copy(of: &Unsent, position: u64, message: Message, version: u32) -> Result<Me
             headers.push(Header { name: name_of(what), value: value.into() });
         }
     }
-    let (id, delay_ms, deliver_at_ms, ttl_ms) = (String::new(), 0, 0, 0);
+    let id = String::new();
+    let delay_ms = 0;
+    let deliver_at_ms = 0;
+    let ttl_ms = 0;
     Ok(Message { id, headers, delay_ms, deliver_at_ms, ttl_ms, partition: None, ..message })
 }

@@ -42,8 +42,10 @@ fn of_queues() -> impl Iterator<Item = Table> {
 }
 
 pub(super) fn sweep<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
-    let (from, to) = (key::all_looking().end(), key::all_leaving());
-    let (later, end) = (key::all_garbage_namespaces(), key::all_unsent());
+    let from = key::all_looking().end();
+    let to = key::all_leaving();
+    let later = key::all_garbage_namespaces();
+    let end = key::all_unsent();
     let until = tx.until(SWEEP_ROWS_MIN);
     while tx.rows.touched() < until {
         let found = match tx.rows.first(&from, &to)? {

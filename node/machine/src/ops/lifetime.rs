@@ -25,7 +25,8 @@ pub(crate) fn declare_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareQueue
             create_queue(tx, create)?;
             let id = lookup::queue(&tx.rows, &create.namespace, &create.name)?;
             if *options != QueueOptions::default() {
-                let (name, owner) = (create.name.clone(), owner::current(tx, &create.namespace));
+                let name = create.name.clone();
+                let owner = owner::current(tx, &create.namespace);
                 let default =
                     set(tx, id, &Options { options: options.clone(), name, owner, expires_at_ms: 0 })?;
                 if let Some(default) = default {
@@ -68,7 +69,8 @@ fn redeclare<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, command: &DeclareQueue) 
 fn set<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, row: &Options) -> Result<Option<SubId>, Stop> {
     tx.put_message(&key::options(id), row)?;
     let queue = tx.queue(id)?;
-    (queue.has_options, queue.ready_limit) = (true, row.options.ready_limit);
+    queue.has_options = true;
+    queue.ready_limit = row.options.ready_limit;
     match lookup::sub(&tx.rows, id, "") {
         Ok(default) => {
             tx.sub(default)?.dead_letters = row.options.dead_letter.is_some();

@@ -94,8 +94,10 @@ fn store<S: Store>(
     command: &Append,
     transaction: u64,
 ) -> Result<AppendedBatch, Stop> {
-    let (queue, count) = (tx.queue(id)?, command.lengths.len());
-    let (is_log, settings) = (queue.log.is_some(), queue.settings);
+    let queue = tx.queue(id)?;
+    let count = command.lengths.len();
+    let is_log = queue.log.is_some();
+    let settings = queue.settings;
     if command.lacks_keys && queue.log.is_some_and(|log| log.compaction.is_some()) {
         return Err(Refusal::Invalid {
             field: "key",
@@ -129,8 +131,8 @@ pub(crate) fn mark<S: Store>(tx: &mut Tx<'_, S>, command: &Mark) -> Done {
     let id = log_queue::find(tx, &command.namespace, &command.queue)?;
     let producer = (command.producer, command.owner);
     let mut row = load(tx, id, producer)?;
-    let (serial, begins) =
-        (if command.serial == 0 { row.serial } else { command.serial }, command.marker() == Marker::Begin);
+    let serial = if command.serial == 0 { row.serial } else { command.serial };
+    let begins = command.marker() == Marker::Begin;
     if serial < row.serial || serial == row.serial && begins {
         return Ok(Reply::Done);
     }
@@ -146,7 +148,8 @@ pub(crate) fn mark<S: Store>(tx: &mut Tx<'_, S>, command: &Mark) -> Done {
     let commits = command.marker() == Marker::Commit && serial == row.serial;
     resolve(tx, id, &mut row, commits)?;
     raise_epoch(&mut row, command.epoch);
-    (row.serial, row.is_open) = (serial, begins);
+    row.serial = serial;
+    row.is_open = begins;
     save(tx, id, producer, row)?;
     Ok(Reply::Done)
 }
@@ -189,7 +192,8 @@ fn load<S: Store>(tx: &Tx<'_, S>, id: QueueId, producer: AppenderId) -> Result<A
 
 fn raise_epoch(row: &mut Appender, epoch: u32) {
     if epoch > row.epoch {
-        (row.epoch, row.restarts) = (epoch, row.due_ms != 0);
+        row.epoch = epoch;
+        row.restarts = row.due_ms != 0;
         row.batches.clear();
     }
 }
@@ -215,7 +219,8 @@ fn save<S: Store>(
 /// Forgets a producer that has been idle for long enough, unless it has an open transaction.
 pub(super) fn expire<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), StoreError> {
     let mut fields = Fields::of(timer);
-    let (producer, id) = (fields.appender()?, fields.queue()?);
+    let producer = fields.appender()?;
+    let id = fields.queue()?;
     tx.rows.delete(&Key::read(timer)?)?;
     let place = key::log_appender(id, producer);
     let Some(mut row) = row::get::<Appender>(&tx.rows, &place)? else { return Ok(()) };

@@ -24,7 +24,8 @@ pub(super) fn take<S: Store>(
     number: u64,
     sent: Definition,
 ) -> Result<(), Stop> {
-    let ((plain, at), name) = (split(namespace), sent.name.clone());
+    let (plain, at) = split(namespace);
+    let name = sent.name.clone();
     let found = lookup::find_queue(&tx.rows, space, Name::queue("name", &name)?)?;
     let known = match found.filter(|_| !planted(Bug::StaleDefinitionAdopted)) {
         Some(id) => tx.queue(id)?.partitioning.clone().map(|row| (id, row)),
@@ -33,12 +34,15 @@ pub(super) fn take<S: Store>(
     match known {
         // After a later change, the partition answers again.
         Some((id, row)) if at == Some(0) && sent.answers == row.defined && sent.known > row.known => {
-            let (own, known) = (definitions::of(tx, id, &name)?, sent.known);
+            let own = definitions::of(tx, id, &name)?;
+            let known = sent.known;
             // The highest origin lets it replace a queue of another kind.
             definitions::adopt(tx, namespace, Definition { origin: u64::MAX, ..union(sent, &own) })?;
             let (id, _) = lookup::whole_queue(&tx.rows, namespace, &name)?;
             if let Some(new) = &mut tx.queue(id)?.partitioning {
-                (new.origin, new.known, new.defined) = (id.queue, known, row.defined);
+                new.origin = id.queue;
+                new.known = known;
+                new.defined = row.defined;
             }
             let all = definitions::of(tx, id, &name)?;
             let targets_end = all.partitions.max(all.key_partitions);

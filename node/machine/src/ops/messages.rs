@@ -111,7 +111,9 @@ impl<'a> Messages<'a> {
     /// copied, because a chunk is one stretch of bytes. `plain` and `offsets` are from the methods of those
     /// names.
     pub(super) fn some(&self, plain: &Bytes, numbers: &[usize], offsets: &[usize]) -> (Vec<u32>, Bytes, u32) {
-        let (mut lengths, mut bytes, mut found) = (Vec::new(), BytesMut::new(), 0);
+        let mut lengths = Vec::new();
+        let mut bytes = BytesMut::new();
+        let mut found = 0;
         for at in numbers.iter().copied() {
             let end = offsets[at] + self.lengths[at] as usize;
             let one = plain.slice(offsets[at]..end);
@@ -144,7 +146,8 @@ impl<'a> Messages<'a> {
     }
 
     fn encoded_heads(&self) -> impl Iterator<Item = Head> {
-        let (lengths, mut at) = (if self.is_compressed() { &[] } else { self.lengths }, 0);
+        let lengths = if self.is_compressed() { &[] } else { self.lengths };
+        let mut at = 0;
         let plain = lengths.iter().map(move |length| {
             let from = at;
             at += *length as usize;

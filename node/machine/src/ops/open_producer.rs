@@ -21,7 +21,8 @@ use crate::tx::Tx;
 
 pub(crate) fn open_producer<S: Store>(tx: &mut Tx<'_, S>, command: &OpenProducer) -> Done {
     let namespace = lookup::namespace(&tx.rows, &command.namespace)?;
-    let (name, ttl_ms) = (ProducerName::of(&command.session)?, ttl_ms(command.ttl_ms)?);
+    let name = ProducerName::of(&command.session)?;
+    let ttl_ms = ttl_ms(command.ttl_ms)?;
     let known = row::get_u64(&tx.rows, &key::producer_name(namespace, name))?;
     let resumes = command.resume != 0;
     let id = match known {

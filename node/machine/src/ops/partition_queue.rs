@@ -27,7 +27,8 @@ pub(crate) fn partition_queue<S: Store>(tx: &mut Tx<'_, S>, command: &PartitionQ
         match reply {
             Reply::QueueCreated { created: false, .. } if before == partitions => return Ok(reply),
             Reply::QueueCreated { created: false, .. } => {
-                let (name, settings) = (create.name.clone(), "partitions".into());
+                let name = create.name.clone();
+                let settings = "partitions".into();
                 return Err(Refusal::SettingsDiffer { is_queue: true, name, settings }.into());
             }
             Reply::Done if before != partitions => check_raise(tx, id, before, command)?,
@@ -194,7 +195,8 @@ pub(super) fn send<S: Store>(
             if row.defined <= numbers_from {
                 row.known = row.defined;
             }
-            (definition.known, definition.lost_below) = (row.known, numbers_from);
+            definition.known = row.known;
+            definition.lost_below = numbers_from;
         }
     }
     let number = send_to(tx, (id, namespace, 0), &definition, targets_end)?;

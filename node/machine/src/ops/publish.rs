@@ -23,7 +23,8 @@ use crate::versions::PAGED_LANES;
 
 pub(crate) fn publish<S: Store>(tx: &mut Tx<'_, S>, command: Publish) -> Done {
     let Publish { lengths, messages: bytes, attributes, .. } = &command;
-    let (lengths, attributes) = (&lengths[..], *attributes);
+    let lengths = &lengths[..];
+    let attributes = *attributes;
     let all = Messages::new(lengths, bytes, attributes, command.producer);
     let (id, _) = match tx.version >= PAGED_LANES {
         true => super::deferred::whole_queue(tx, &command.namespace, &command.queue)?,
@@ -44,7 +45,8 @@ pub(crate) fn publish<S: Store>(tx: &mut Tx<'_, S>, command: Publish) -> Done {
         append::write(tx, id, Messages { lengths: &lengths[..known as usize], bytes: &again, ..all })?;
     }
 
-    let (count, now_ms) = (lengths.len() as u64, tx.now_ms);
+    let count = lengths.len() as u64;
+    let now_ms = tx.now_ms;
     let row = current(tx, command.producer, command.epoch)?;
     row.used_at_ms = now_ms;
     row.acked_seq = row.acked_seq.max(command.acked_seq);
@@ -73,7 +75,8 @@ fn reply(positions: Vec<PositionRun>, transit: Option<Span>) -> Reply {
 /// Checks the session and the sequence. Returns how many of the messages it published before.
 fn check_session<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, command: &Publish) -> Result<u64, Stop> {
     let row = current_in(tx, namespace, command.producer, command.epoch)?;
-    let (first, count) = (command.first_seq, command.lengths.len() as u64);
+    let first = command.first_seq;
+    let count = command.lengths.len() as u64;
     if command.acked_seq > row.last_seq {
         let problem =
             format!("{} is beyond the last published sequence number, {}", command.acked_seq, row.last_seq);
@@ -104,8 +107,10 @@ fn receipts<S: Store>(
     command: &Publish,
     known: u64,
 ) -> Result<(Vec<PositionRun>, Option<Span>), Stop> {
-    let (mut positions, mut transit) = (Vec::new(), None);
-    let (mut seq, end) = (command.first_seq, command.first_seq + known);
+    let mut positions = Vec::new();
+    let mut transit = None;
+    let mut seq = command.first_seq;
+    let end = command.first_seq + known;
     while seq < end {
         let from = key::producer_runs(command.producer);
         let found = tx.rows.last(&from, &key::producer_run(command.producer, seq).next())?;

@@ -70,7 +70,8 @@ pub(super) fn write<S: Store>(
     } else {
         let is_record = tx.version >= OUTBOXES && put.key.starts_with(IDEMPOTENCY_PREFIX);
         let (keys, bytes) = counts.kv_counters(is_record);
-        (*keys, *bytes) = (*keys + 1, *bytes + size(&put.value));
+        *keys = *keys + 1;
+        *bytes = *bytes + size(&put.value);
         match writer {
             Writer::Join { needs_quota: false } | Writer::Node(QuotaUse::Exempt) => {}
             Writer::Node(_) => check_reserve(tx.namespace(namespace)?, &counts)?,
@@ -136,7 +137,8 @@ fn check_reserve(before: &Namespace, after: &Namespace) -> Result<(), Refusal> {
 
 fn uncount(counts: &mut Namespace, key: &str, old: &Value) {
     let (keys, bytes) = counts.kv_counters(old.is_record);
-    (*keys, *bytes) = (keys.saturating_sub(1), bytes.saturating_sub((key.len() + old.value.len()) as u64));
+    *keys = keys.saturating_sub(1);
+    *bytes = bytes.saturating_sub((key.len() + old.value.len()) as u64);
 }
 
 /// The time to live of a key is over.

@@ -22,7 +22,8 @@ use crate::versions::{JOINS, OUTBOXES};
 use crate::{lookup, read};
 
 pub(crate) fn put_namespace<S: Store>(tx: &mut Tx<'_, S>, command: &PutNamespace) -> Done {
-    let (name, given) = (Name::stored_namespace("name", &command.name)?, command.revision);
+    let name = Name::stored_namespace("name", &command.name)?;
+    let given = command.revision;
     if tx.version >= OUTBOXES
         && let Some(placement) = catalogue::find(tx, name)?
     {
@@ -109,7 +110,9 @@ pub(super) fn create<S: Store>(tx: &mut Tx<'_, S>, name: Name<'_>, floor: Ends) 
     tx.put_message(&key::namespaces(), &all)?;
     tx.rows.insert(&key::namespace_name(name), row::of_u32(ids.last_namespace))?;
     let row = tx.namespace(ids.last_namespace)?;
-    (row.floor_position, row.floor_token, row.last_version) = (begin.position, begin.token, begin.version);
+    row.floor_position = begin.position;
+    row.floor_token = begin.token;
+    row.last_version = begin.version;
     Ok(ids.last_namespace)
 }
 

@@ -55,11 +55,14 @@ impl Range {
                 return invalid("delay_ms", "must be 0 when acknowledging or parking");
             }
             Outcome::Retry | Outcome::Release if range.delay_ms > BACKOFF_MS_MAX => {
-                let (found, limit) = (range.delay_ms, BACKOFF_MS_MAX);
+                let found = range.delay_ms;
+                let limit = BACKOFF_MS_MAX;
                 return refused("delay_ms", Problem::Over { found, limit, unit: "ms" });
             }
             Outcome::Extend if !matches!(range.delay_ms, 0 | LEASE_MS_MIN..=LEASE_MS_MAX) => {
-                let (found, min, max) = (range.delay_ms, LEASE_MS_MIN, LEASE_MS_MAX);
+                let found = range.delay_ms;
+                let min = LEASE_MS_MIN;
+                let max = LEASE_MS_MAX;
                 return refused("delay_ms", Problem::NotWithin { found, min, max });
             }
             _ => {}
@@ -76,7 +79,9 @@ impl Range {
                 return invalid("reason", "index is outside the list of reasons");
             }
         }
-        let (first, first_token, delay_ms) = (range.first_position, range.first_token, range.delay_ms);
+        let first = range.first_position;
+        let first_token = range.first_token;
+        let delay_ms = range.delay_ms;
         Ok(Self { first, end, first_token, outcome, delay_ms, reason })
     }
 
@@ -131,9 +136,12 @@ impl Range {
         consumer: u64,
     ) -> Result<(Vec<Part>, Vec<NotSettled>), StoreError> {
         let bounds = (tx.queue(sub.queue)?.next_position, tx.sub(sub)?.next_token);
-        let (mut parts, mut refused, mut at) = (Vec::new(), Vec::new(), self.first);
+        let mut parts = Vec::new();
+        let mut refused = Vec::new();
+        let mut at = self.first;
         for run in runs::held(&tx.rows, sub, consumer, self.first, self.end)? {
-            let (from, to) = (run.first.max(self.first), run.end().min(self.end));
+            let from = run.first.max(self.first);
+            let to = run.end().min(self.end);
             let State::Leased { first_token, .. } = run.state else { continue };
             let current = first_token + (from - run.first) == self.token(from);
             if current || planted(Bug::StaleSettleAccepted) {
@@ -164,7 +172,8 @@ impl Range {
         ];
         cuts.sort_unstable();
         for pair in cuts.windows(2) {
-            let (start, stop) = (pair[0].max(from), pair[1].min(to));
+            let start = pair[0].max(from);
+            let stop = pair[1].min(to);
             if start >= stop {
                 continue;
             }

@@ -112,12 +112,14 @@ fn take<S: Store>(
     parcel: &Parcel,
     next: &mut u64,
 ) -> Result<(), Stop> {
-    let (count, mut at) = (parcel.lengths.len(), next.saturating_sub(parcel.number) as usize);
+    let count = parcel.lengths.len();
+    let mut at = next.saturating_sub(parcel.number) as usize;
     if at >= count {
         return Ok(());
     }
     let size = |lengths: &[u32]| lengths.iter().map(|length| *length as usize).sum::<usize>();
-    let (mut offset, mut step) = (size(&parcel.lengths[..at]), count - at);
+    let mut offset = size(&parcel.lengths[..at]);
+    let mut step = count - at;
     while at < count {
         let lengths = &parcel.lengths[at..at + step];
         let bytes = parcel.messages.slice(offset..offset + size(lengths));
@@ -127,7 +129,8 @@ fn take<S: Store>(
             Err(Stop::Refused(_)) if step > 1 => step = 1,
             stored => {
                 stored?;
-                (at, offset) = (at + step, offset + bytes.len());
+                at = at + step;
+                offset = offset + bytes.len();
                 *next = parcel.number + at as u64;
                 if tx.is_full() {
                     break;
@@ -157,7 +160,8 @@ fn store<S: Store>(
     }
     if queue == QueueId::shared(queue.namespace) {
         let Messages { lengths, bytes, attributes, .. } = messages;
-        let (queue, lengths) = (command.queue.clone(), lengths.to_vec());
+        let queue = command.queue.clone();
+        let lengths = lengths.to_vec();
         let publish = vec![PublishTo { queue, lengths, messages: bytes.clone(), attributes }];
         let namespace = command.namespace.clone();
         return super::transact(tx, &Transact { namespace, publish, ..Transact::default() }).map(drop);
@@ -170,7 +174,8 @@ fn store<S: Store>(
         if parcel.origin != queue.queue {
             return Ok(());
         }
-        let (adapter, all) = (Adapter::of(tx, queue)?, Vec::from_iter(0..messages.lengths.len() as u32));
+        let adapter = Adapter::of(tx, queue)?;
+        let all = Vec::from_iter(0..messages.lengths.len() as u32);
         return Copies::of_batch(queue.namespace, messages).append(tx, queue, &adapter, &all).map(drop);
     }
     // Their source has checked that, or could not. A queue without priorities still gets them.

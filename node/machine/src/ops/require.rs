@@ -78,7 +78,8 @@ fn not_held<S: Store>(
     let Some(consumer) = holder(tx, sub, leases.first_position)? else {
         return Ok(Some(leases.first_position));
     };
-    let (first, mut at) = (leases.first_position, leases.first_position);
+    let first = leases.first_position;
+    let mut at = leases.first_position;
     let end = first.saturating_add(leases.count.into());
     for run in runs::held(&tx.rows, sub, consumer, first, end)? {
         let State::Leased { first_token, .. } = run.state else { continue };

@@ -44,7 +44,9 @@ fn drain<S: Store>(
     outbox: &mut Outbox,
     until: u64,
 ) -> Result<Blocked, StoreError> {
-    let (all, step, mut blocked) = (key::all_pending(outbox.id), tx.steps.len(), Blocked::Unspecified);
+    let all = key::all_pending(outbox.id);
+    let step = tx.steps.len();
+    let mut blocked = Blocked::Unspecified;
     tx.steps.push(Step {
         time_ms: tx.now_ms,
         kind: Kind::Retried,
@@ -62,7 +64,8 @@ fn drain<S: Store>(
     while goes_on(tx, blocked)
         && let Some((place, value)) = tx.rows.first(&all, &all.end())?
     {
-        let (of, mut done): (Unsent, _) = (row::decode(&place, value)?, 0);
+        let of: Unsent = row::decode(&place, value)?;
+        let mut done = 0;
         let (is_abandoned, successor) = source(tx, &of)?;
         let has_waited = of.class.is_some() || key::last_u64(&place)? < outbox.waited_below;
         while done < of.count() && goes_on(tx, blocked) {

@@ -58,7 +58,9 @@ pub(super) fn publish<S: Store>(
         targets.iter().for_each(|target| queues.entry(target).or_default().push(at));
     }
     // Partitioned queues go first and are never deferred: the reply has to name what is in transit.
-    let (mut queues, mut later, mut partitioned) = (Vec::from_iter(queues), Vec::new(), BTreeSet::new());
+    let mut queues = Vec::from_iter(queues);
+    let mut later = Vec::new();
+    let mut partitioned = BTreeSet::new();
     if tx.namespace(namespace)?.partitioned_queues > 0 {
         for ((name, id), _) in &queues {
             let found = lookup::find_partitioned(tx.rows.uncounted(), namespace, Name::stored(name)?)?;
@@ -99,10 +101,12 @@ fn pass<S: Store>(
     bounds: &Bounds,
     done: &mut Transacted,
 ) -> Result<(), Stop> {
-    let (earlier, own) = (&command.publish[..nth as usize], &command.publish[nth as usize]);
+    let earlier = &command.publish[..nth as usize];
+    let own = &command.publish[nth as usize];
     let all = Messages::new(&own.lengths, &own.messages, own.attributes, 0);
     let first = count(earlier.iter().filter(|batch| batch.queue == EXCHANGES));
-    let (offsets, mut is_routed) = (all.offsets(), vec![false; own.lengths.len()]);
+    let offsets = all.offsets();
+    let mut is_routed = vec![false; own.lengths.len()];
     let plain = all.plain(tx)?;
     // Queues that get the same messages share their bytes.
     let mut parcels = BTreeMap::<Vec<usize>, StoredParcel>::new();
@@ -143,7 +147,9 @@ impl Batch {
         bounds: &mut Bounds,
         tolerance: Tolerance,
     ) -> Result<Vec<Targets>, Stop> {
-        let (mut walk, mut targets, mut delays) = (Walk::new(tx, self.namespace), Vec::new(), Vec::new());
+        let mut walk = Walk::new(tx, self.namespace);
+        let mut targets = Vec::new();
+        let mut delays = Vec::new();
         for message in self.copies.messages() {
             targets.push(walk.targets(tx, message)?);
             delays.push(walk.delay_ms(message));
@@ -186,7 +192,8 @@ impl Batch {
         some: &[u32],
         bounds: &Bounds,
     ) -> Result<Vec<PositionRun>, Stop> {
-        let (adapter, mut positions) = (Adapter::of(tx, id)?, Vec::new());
+        let adapter = Adapter::of(tx, id)?;
+        let mut positions = Vec::new();
         if self.copies.go_together(some) {
             match self.copies.append(tx, id, &adapter, some) {
                 // The queue may still have room for some of them.

@@ -41,7 +41,8 @@ pub(crate) fn purge<S: Store>(tx: &mut Tx<'_, S>, command: &Purge) -> Done {
         let problem = "it has an open Kafka transaction, which would lose records; try again when that ends";
         return Err(Refusal::Invalid { field: "queue", problem: problem.into() }.into());
     }
-    let (mut subs, mut left) = (Vec::new(), PURGE_HELD_MAX);
+    let mut subs = Vec::new();
+    let mut left = PURGE_HELD_MAX;
     for (name, sub) in lookup::subs(&tx.rows, queue)? {
         subs.push((name, sub, held_in(tx, sub, &mut left)?));
     }
@@ -154,11 +155,19 @@ fn renumber<S: Store>(
     tx.rows.delete(&key::sub_name(id.queue, name))?;
     let new = add_sub(tx, id.queue, name, old.settings, filter.as_ref(), start)?;
     let sub = tx.sub(new)?;
-    (sub.next_token, sub.revision, sub.last_served) = (old.next_token, old.revision, old.last_served);
-    (sub.passive, sub.exclusive, sub.dead_letters) = (old.passive, old.exclusive, old.dead_letters);
-    (sub.single_active, sub.ranked) = (old.single_active, old.ranked);
-    (sub.paused, sub.paused_ms) = (old.paused, old.paused_ms);
-    (sub.consumers, sub.left_ms, sub.seat) = (old.consumers, old.left_ms, old.seat);
+    sub.next_token = old.next_token;
+    sub.revision = old.revision;
+    sub.last_served = old.last_served;
+    sub.passive = old.passive;
+    sub.exclusive = old.exclusive;
+    sub.dead_letters = old.dead_letters;
+    sub.single_active = old.single_active;
+    sub.ranked = old.ranked;
+    sub.paused = old.paused;
+    sub.paused_ms = old.paused_ms;
+    sub.consumers = old.consumers;
+    sub.left_ms = old.left_ms;
+    sub.seat = old.seat;
     if let Some(row) = tx.rows.get(&key::forward(id))? {
         tx.sub(new)?.forwards = true;
         tx.rows.insert(&key::forward(new), row)?;
@@ -168,8 +177,10 @@ fn renumber<S: Store>(
         tx.rows.insert(&key::sub_options(new), row)?;
     }
     let sub = tx.sub(new)?;
-    (sub.keep_status_ms, sub.status_set) = (old.keep_status_ms, old.status_set);
-    (sub.limits, sub.limits_revision) = (old.limits, old.limits_revision);
+    sub.keep_status_ms = old.keep_status_ms;
+    sub.status_set = old.status_set;
+    sub.limits = old.limits;
+    sub.limits_revision = old.limits_revision;
     give_up(tx, id)?;
     let Queue { subs, seats, .. } = tx.queue(id.queue)?;
     for (_, its) in subs.iter().zip(seats).filter(|(sub, _)| **sub == new.sub) {

@@ -26,7 +26,9 @@ pub(crate) fn settle<S: Store>(tx: &mut Tx<'_, S>, command: &Settle) -> Done {
 
     let mut ranges: Vec<Result<Range, NotSettled>> = Vec::with_capacity(command.ranges.len());
     for given in &command.ranges {
-        let (first_position, count, first_token) = (given.first_position, given.count, given.first_token);
+        let first_position = given.first_position;
+        let count = given.count;
+        let first_token = given.first_token;
         let range = Range::check(given, &command.reasons);
         let range = range.map_err(|refusal| NotSettled { first_position, count, first_token, refusal });
         match (&range, ranges.last_mut()) {

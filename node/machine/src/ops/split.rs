@@ -111,15 +111,17 @@ pub(super) fn plan<S: Store>(
         if let Some(link) = messages.link {
             let body = shared::read(&tx.rows, queue.namespace, link.shared)?;
             let whole = Message { body, ..messages.heads().next().unwrap_or_default() }.encode_to_vec();
-            (parcel.lengths, parcel.messages) = (vec![whole.len() as u32], Bytes::from(whole));
+            parcel.lengths = vec![whole.len() as u32];
+            parcel.messages = Bytes::from(whole);
         }
-        let (namespace, queue_id) = (namespace.clone(), queue.queue);
+        let namespace = namespace.clone();
+        let queue_id = queue.queue;
         let to =
             Transit { namespace, source: own, target, queue: name.clone(), queue_id, ..Transit::default() };
         transit::check_room(tx, queue.namespace, &to)?;
         // A message that can never fit would hold up its outbox.
-        let (limit, more) =
-            (tx.queue(queue)?.settings.max_bytes, parcel.lengths.iter().max().map_or(0, |it| u64::from(*it)));
+        let limit = tx.queue(queue)?.settings.max_bytes;
+        let more = parcel.lengths.iter().max().map_or(0, |it| u64::from(*it));
         if limit != 0 && more > limit && tx.placing != Placing::Passing {
             return Err(Refusal::QueueFull { what: "bytes", holds: 0, more, limit }.into());
         }
@@ -160,7 +162,8 @@ impl Split {
             let PositionRun { first_position, count, duplicate } = *run;
             (0..u64::from(count)).map(move |nth| (first_position + nth, duplicate))
         };
-        let (mut local, mut all) = (local.iter().flat_map(each), Vec::new());
+        let mut local = local.iter().flat_map(each);
+        let mut all = Vec::new();
         for stays in self.stays {
             let (position, duplicate) = stays.then(|| local.next()).flatten().unwrap_or_default();
             append::push(&mut all, position, 1, duplicate);
@@ -189,7 +192,9 @@ pub(super) fn pass_parcel<S: Store>(
     stored: StoredParcel,
     is_copy: bool,
 ) -> Result<u64, Stop> {
-    let (namespace, queue, cargo) = (namespace.into(), queue.into(), Cargo::Unplaced.into());
+    let namespace = namespace.into();
+    let queue = queue.into();
+    let cargo = Cargo::Unplaced.into();
     let to = Transit { namespace, source, queue, cargo, ..Transit::default() };
     transit::check_room(tx, id, &to)?;
     if !is_copy && stored.shared == 0 {
@@ -268,7 +273,8 @@ pub(super) fn check_keys<S: Store>(tx: &mut Tx<'_, S>, id: u32, command: &Transa
         Some(Condition::Held(leases)) => Some(&leases.queue),
         _ => None,
     });
-    let (keys, mut last) = (tx.namespace(id)?.key_partitions, None);
+    let keys = tx.namespace(id)?.key_partitions;
+    let mut last = None;
     for queue in command.settle.iter().map(|lease| &lease.queue).chain(held) {
         if last.replace(queue) != Some(queue)
             && let (_, partitions @ 2..) = lookup::whole_queue(&tx.rows, &command.namespace, queue)?

@@ -11,8 +11,8 @@ use crate::tables::row::{self, Limits};
 use crate::tx::Tx;
 
 pub(crate) fn set_sub_options<S: Store>(tx: &mut Tx<'_, S>, command: SetSubOptions) -> Done {
-    let (id, new) =
-        (find(tx, &command.namespace, &command.queue, &command.name)?, command.options.resolved());
+    let id = find(tx, &command.namespace, &command.queue, &command.name)?;
+    let new = command.options.resolved();
     let old: SubOptions = row::get(&tx.rows, &key::sub_options(id))?.unwrap_or_default();
     if tx.sub(id)?.is_total() && !new.limit_per.is_empty() {
         let problem = "cannot be combined with total order, in which one tenant would hold up the others";
@@ -27,7 +27,8 @@ pub(crate) fn set_sub_options<S: Store>(tx: &mut Tx<'_, S>, command: SetSubOptio
             burst: new.burst,
             concurrency: new.max_concurrency,
         });
-        (sub.limits_revision, sub.is_rethrottling) = (sub.limits_revision + 1, sub.throttled > 0);
+        sub.limits_revision = sub.limits_revision + 1;
+        sub.is_rethrottling = sub.throttled > 0;
     }
     match sub.has_options() {
         true => tx.put_message(&key::sub_options(id), &new)?,

@@ -213,7 +213,8 @@ fn expiry<S: Store>(tx: &mut Tx<'_, S>, row: &[u8], value: &[u8]) -> Result<Opti
     let (count, done) = chunks::expiry_counts(value)?;
     let deadline = Key::read(row)?;
     tx.rows.remove(&deadline, value)?;
-    let (from, end) = (first.saturating_add(done.into()), first.saturating_add(count.into()));
+    let from = first.saturating_add(done.into());
+    let end = first.saturating_add(count.into());
     let part = |to| Part { queue: queue.queue, sub: 0, first: from, end: to };
     if tx.find_queue(queue)?.is_none() {
         return Ok(Some(part(end)));

@@ -34,7 +34,8 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
         return Ok(Reply::Transacted(receipt));
     }
     split::check_keys(tx, namespace, command)?;
-    let (begun, is_routed) = (tx.rows.touched(), command.publish.iter().any(|one| one.queue == EXCHANGES));
+    let begun = tx.rows.touched();
+    let is_routed = command.publish.iter().any(|one| one.queue == EXCHANGES);
     // Only the state knows what routing costs, so the leader cannot limit it when it fills the entry.
     if is_routed && tx.version >= OUTBOXES && tx.routed.get(&namespace).is_some_and(|rows| *rows > ENTRY_ROWS)
     {
@@ -219,7 +220,8 @@ fn route<S: Store>(
         }
     }
     let is_divided = queues.values().any(|(_, some)| some.len() < messages.lengths.len());
-    let (offsets, plain) = (messages.offsets(), if is_divided { Some(messages.plain(tx)?) } else { None });
+    let offsets = messages.offsets();
+    let plain = if is_divided { Some(messages.plain(tx)?) } else { None };
     for (queue, (id, some)) in queues {
         let part = plain.as_ref().filter(|_| some.len() < messages.lengths.len());
         let part = part.map(|plain| messages.some(plain, &some, &offsets));
@@ -249,7 +251,8 @@ pub(super) fn check_session<S: Store>(
         return Ok(None);
     }
     let row = current_in(tx, namespace, command.producer, command.epoch)?;
-    let (given, acked) = (command.seq, row.transactions_acked.max(command.acked_seq));
+    let given = command.seq;
+    let acked = row.transactions_acked.max(command.acked_seq);
     if given <= acked {
         return Err(Refusal::ReceiptForgotten { given, acked }.into());
     }

@@ -54,7 +54,8 @@ pub(crate) fn pause<S: Store>(tx: &mut Tx<'_, S>, command: &Pause) -> Done {
     let now_ms = tx.now_ms;
     let sub = tx.sub(id)?;
     if sub.paused != command.paused {
-        (sub.paused, sub.paused_ms) = (command.paused, if command.paused { now_ms } else { 0 });
+        sub.paused = command.paused;
+        sub.paused_ms = if command.paused { now_ms } else { 0 };
     }
     tx.touch(id);
     Ok(Reply::Done)

@@ -30,7 +30,8 @@ pub fn placement(store: &impl Read, name: &str) -> Result<Option<Placement>, Rea
 
 /// The shards of a namespace's partitions after the first, by partition.
 pub fn partition_shards(store: &impl Read, name: &str) -> Result<BTreeMap<u32, u32>, ReadError> {
-    let (plain, mut found) = (Name::or_default("name", partitions::split(name).0)?, BTreeMap::new());
+    let plain = Name::or_default("name", partitions::split(name).0)?;
+    let mut found = BTreeMap::new();
     for all in [key::namespace_name(plain), key::placement(plain)].into_iter().filter_map(|it| it.then("@")) {
         let mut from = all.clone();
         while let Some((place, value)) = store.first(&from, &all.end())? {
@@ -73,7 +74,9 @@ fn all<R: Message + Default, T>(
     table: Table,
     convert: impl Fn(&[u8], R) -> Result<T, StoreError>,
 ) -> Result<Vec<T>, StoreError> {
-    let (mut from, end, mut found) = (key::all(table), key::all(table).end(), Vec::new());
+    let mut from = key::all(table);
+    let end = key::all(table).end();
+    let mut found = Vec::new();
     while let Some((key, value)) = store.first(&from, &end)? {
         found.push(convert(&key, row::decode(&key, value)?)?);
         from = Key::read(&key)?.next();

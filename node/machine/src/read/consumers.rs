@@ -71,7 +71,8 @@ pub fn consumers_of(
 ) -> Result<Vec<ConsumerInfo>, ReadError> {
     let (id, _, sub) = rows::find(store, namespace, queue, sub)?;
     let attached = key::of_sub(Table::SubConsumer, SubId { sub: sub.seat, ..id });
-    let (mut from, mut found) = (attached.clone(), Vec::new());
+    let mut from = attached.clone();
+    let mut found = Vec::new();
     while let Some((key, _)) = store.first(&from, &attached.end())? {
         from = Key::read(&key)?.next();
         let consumer = key::last_u64(&key)?;

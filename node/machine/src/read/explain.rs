@@ -221,13 +221,16 @@ fn consumers(store: &impl Read, id: SubId, sub: &Sub, found: &mut Vec<Obstacle>)
         return Ok(());
     }
     let attached = key::of_sub(Table::SubConsumer, SubId { sub: sub.seat, ..id });
-    let (mut from, mut away) = (attached.clone(), 0);
+    let mut from = attached.clone();
+    let mut away = 0;
     for nth in 0..LOOKED_AT {
         let Some((row_key, _)) = store.first(&from, &attached.end())? else { break };
         from = key::Key::read(&row_key)?.next();
         let row: Option<Consumer> = row::get(store, &key::consumer(key::last_u64(&row_key)?))?;
         let Some(row) = row else { continue };
-        let (free, messages, consumer) = (row.free(), row.outstanding, row.label);
+        let free = row.free();
+        let messages = row.outstanding;
+        let consumer = row.label;
         if row.away != 0 {
             away += 1;
             found.push(Obstacle::Away { consumer, messages });
@@ -274,7 +277,8 @@ fn holder(store: &impl Read, id: SubId, position: u64) -> Result<(String, u64), 
 /// What stands first among what is in order and not leased, if it is not leased though it could be.
 fn total(store: &impl Read, id: SubId, sub: &Sub, stat: &Stat) -> Result<Option<Obstacle>, StoreError> {
     let Some(run) = runs::first_ready(store, id, 0)? else { return Ok(None) };
-    let (position, key) = (run.first, Bytes::new());
+    let position = run.first;
+    let key = Bytes::new();
     Ok(match run.state {
         State::Retrying { at_ms } => {
             let behind = stat.ready + sub.retrying - 1;

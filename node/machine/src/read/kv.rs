@@ -55,16 +55,19 @@ pub fn kv_keys(
     let keys = key::kv_all(namespace);
     let fits = Some(prefix).filter(|prefix| prefix.len() <= KV_KEY_BYTES_MAX);
     let all = fits.and_then(|prefix| keys.then(prefix)).ok_or_else(|| {
-        let (found, limit) = (prefix.len() as u64, KV_KEY_BYTES_MAX as u64);
+        let found = prefix.len() as u64;
+        let limit = KV_KEY_BYTES_MAX as u64;
         let problem = Problem::Over { found, limit, unit: "bytes" };
         Refusal::Invalid { field: "prefix", problem }
     })?;
-    let (end, mut from) = (all.end(), all);
+    let end = all.end();
+    let mut from = all;
     let next = rows::behind(&keys, after, KV_KEY_BYTES_MAX)?;
     if next[..] > from[..] {
         from = next;
     }
-    let (mut found, mut bytes) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut bytes = 0;
     while let Some((row, value)) = store.first(&from, &end)? {
         if found.len() == limit || bytes > PEEK_BYTES_MAX {
             return Ok((found, true));

@@ -35,7 +35,8 @@ pub fn lease_part(
     let id = QueueId { namespace: lease.namespace, queue: lease.queue };
     let end = lease.first_position.saturating_add(lease.count.into());
     let mut messages = Vec::new();
-    let (mut at, mut bytes) = (lease.first_position, 0);
+    let mut at = lease.first_position;
+    let mut bytes = 0;
     let mut next = chunk::at(store, id, at)?;
     while at < end {
         let chunk = match next.take() {
@@ -45,7 +46,8 @@ pub fn lease_part(
                 _ => break,
             },
         };
-        let (from, stop) = (at.max(chunk.first), chunk.end().min(end));
+        let from = at.max(chunk.first);
+        let stop = chunk.end().min(end);
         let mut to = from;
         while to < stop && (bytes < bytes_max || messages.is_empty() && to == from) {
             bytes += chunk.bytes(to, to + 1) as usize;

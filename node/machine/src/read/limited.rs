@@ -18,9 +18,10 @@ pub(super) fn obstacles(
     (id, sub): (SubId, &Sub),
     ready: u64,
 ) -> Result<Vec<Obstacle>, StoreError> {
-    let (Some(limits), mut found) = (sub.limits.filter(|_| ready > 0), Vec::new()) else {
+    let Some(limits) = sub.limits.filter(|_| ready > 0) else {
         return Ok(Vec::new());
     };
+    let mut found = Vec::new();
     let mut tenants = Tenants::of(store, id)?;
     let header = tenants.header.clone();
     let mut add = |number, tenant, messages| {

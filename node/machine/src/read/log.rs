@@ -150,7 +150,8 @@ fn bounds(store: &impl Read, id: QueueId, row: &Queue) -> Result<LogBounds, Stor
 /// The size of a log queue from its start on. Compacted and aborted messages still count.
 pub(super) fn size(store: &impl Read, id: QueueId, row: &Queue) -> Result<Stat, StoreError> {
     let LogBounds { base, start, .. } = row.log_bounds(0);
-    let (last_position, published) = (row.next_position - 1, row.published_from(1));
+    let last_position = row.next_position - 1;
+    let published = row.published_from(1);
     let mut stat = Stat { last_position, published, ..Stat::default() };
     if let Some(chunk) = chunk::at_or_after(store, id, base + start)? {
         stat.first_position = chunk.first.max(base + start);
@@ -195,12 +196,14 @@ pub fn records(
     let id = lookup::queue(store, namespace, queue)?;
     let row = queue_row(store, id)?;
     let LogBounds { base, start, stable, end } = bounds(store, id, &row)?;
-    let (offset, mut at) = (wanted.offset, base.saturating_add(wanted.offset));
+    let offset = wanted.offset;
+    let mut at = base.saturating_add(wanted.offset);
     if offset < start || offset > end && at > numbers_from(store)?.max(row.next_position) {
         return Err(Refusal::OutOfRange { position: offset, first: start, next: end }.into());
     }
     let stop = base + if wanted.is_committed { stable } else { end };
-    let (mut reading, mut looked_at) = (Reading { wanted, base, stretches: Vec::new(), bytes: 0 }, 0);
+    let mut reading = Reading { wanted, base, stretches: Vec::new(), bytes: 0 };
+    let mut looked_at = 0;
     while at < stop && looked_at < PEEK_ROWS_MAX as u64 {
         let Some(chunk) = chunk::at_or_after(store, id, at)?.filter(|chunk| chunk.first < stop) else {
             at = stop;
@@ -237,11 +240,13 @@ impl Reading {
         (chunk, hidden): (&Chunk, &Hidden),
         mut at: u64,
     ) -> Result<u64, StoreError> {
-        let (mut body, mut is_full) = (None, false);
+        let mut body = None;
+        let mut is_full = false;
         let is_skipped =
             |at| Ok::<_, StoreError>(hidden.contains(at) || retain::is_superseded(store, id, chunk, at)?);
         while at < chunk.end() && !is_full {
-            let (first, mut lengths) = (at, Vec::new());
+            let first = at;
+            let mut lengths = Vec::new();
             while at < chunk.end() && !is_skipped(at)? {
                 let length = chunk.bytes(at, at + 1) as usize;
                 // An empty message still takes space in a response.
@@ -251,7 +256,8 @@ impl Reading {
                 if is_full {
                     break;
                 }
-                (self.bytes, at) = (self.bytes + counted, at + 1);
+                self.bytes = self.bytes + counted;
+                at = at + 1;
                 lengths.push(length as u32);
             }
             if lengths.is_empty() {
@@ -262,7 +268,8 @@ impl Reading {
                 Some(body) => body,
                 None => body.insert(chunk::body(store, id, chunk)?),
             };
-            let (offset, published_at_ms) = (first - self.base, chunk.published_at_ms());
+            let offset = first - self.base;
+            let published_at_ms = chunk.published_at_ms();
             self.stretches.push(Stretch {
                 offset,
                 published_at_ms,
@@ -279,7 +286,8 @@ pub fn offset_at(store: &impl Read, namespace: &str, queue: &str, time_ms: u64) 
     let id = lookup::queue(store, namespace, queue)?;
     let row = queue_row(store, id)?;
     let LogBounds { base, start, end, .. } = bounds(store, id, &row)?;
-    let (mut low, mut high) = (base + start, base + end);
+    let mut low = base + start;
+    let mut high = base + end;
     if row.log.is_none() {
         return Ok(chunk::at_time(store, id, time_ms, low, high)? - base);
     }
@@ -301,8 +309,10 @@ pub fn appenders(
     after: Option<(u64, u64)>,
 ) -> Result<Vec<AppenderInfo>, ReadError> {
     let id = lookup::queue(store, namespace, queue)?;
-    let (base, all) = (queue_row(store, id)?.base(), key::log_rows(id, LogRow::Appender));
-    let (end, mut found) = (all.end(), Vec::new());
+    let base = queue_row(store, id)?.base();
+    let all = key::log_rows(id, LogRow::Appender);
+    let end = all.end();
+    let mut found = Vec::new();
     let mut from = after.map_or(all, |after| key::log_appender(id, after).next());
     while found.len() < PAGE_MAX as usize
         && let Some((place, value)) = store.first(&from, &end)?

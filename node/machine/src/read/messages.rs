@@ -96,7 +96,8 @@ pub fn messages(
     // Where only the latest of each key are retained, what is gone was superseded, unless another bound took
     // it or its queue was deleted.
     let removed_to = row.passed_to.max(row.former_last + 1).max(trimmed_to);
-    let (is_log, end) = (row.log.is_some(), stable.max(from));
+    let is_log = row.log.is_some();
+    let end = stable.max(from);
     let missing_end = if row.settings.retain.latest_per_key || is_log { removed_to } else { u64::MAX };
     let page = Page { queue: id.queue, messages: Vec::new(), missing: Vec::new(), from, next: from, end };
     let mut filling = Filling { page, missing_end, skipped: row.skipped, count, bytes: 0, superseded: 0 };
@@ -129,7 +130,8 @@ struct Filling {
 impl Filling {
     /// Nothing is stored up to a position.
     fn skip_to(&mut self, position: u64) {
-        let (from, to) = (self.page.next, position.min(self.missing_end));
+        let from = self.page.next;
+        let to = position.min(self.missing_end);
         if from < to {
             self.page.missing.push((from, to));
         }

@@ -55,9 +55,11 @@ pub fn namespaces(
 ) -> Result<(Vec<NamespaceInfo>, bool), ReadError> {
     let limit = if limit == 0 { PAGE_MAX } else { limit.min(PAGE_MAX) } as usize;
     let all = key::all(Table::NamespaceName);
-    let (mut from, end) = (rows::behind(&all, after, NAME_BYTES_MAX + "@1023".len())?, all.end());
+    let mut from = rows::behind(&all, after, NAME_BYTES_MAX + "@1023".len())?;
+    let end = all.end();
     let default = Name::DEFAULT.as_str();
-    let (mut found, mut default_is_ahead) = (Vec::new(), after < default);
+    let mut found = Vec::new();
+    let mut default_is_ahead = after < default;
     loop {
         let row = store.first(&from, &end)?;
         let unreadable = || StoreError("cannot decode a namespace name".into());

@@ -137,7 +137,8 @@ fn info(store: &impl Read, namespace: &str, id: QueueId, name: &str) -> Result<Q
         Err(Stop::Refused(_)) => (None, row.log.map(|_| super::log::size(store, id, &row)).transpose()?),
         Err(Stop::Store(error)) => return Err(error),
     };
-    let (partitions, is_log) = (row.partitions(), row.log.is_some());
+    let partitions = row.partitions();
+    let is_log = row.log.is_some();
     let stat = stat.filter(|_| lookup::in_partition((id, partitions), namespace, name).is_ok());
     let Queue { created_at_ms, settings: queue, revision, .. } = row;
     let routes = crate::routes::of(store, id)?;
@@ -157,7 +158,8 @@ fn info(store: &impl Read, namespace: &str, id: QueueId, name: &str) -> Result<Q
 /// The subscriptions of a queue, in the order of their names' bytes. Refused if there is no such queue.
 pub fn subs(store: &impl Read, namespace: &str, queue: &str) -> Result<Vec<SubInfo>, ReadError> {
     let id = lookup::queue(store, namespace, queue)?;
-    let (mut found, queue) = (Vec::new(), queue_row(store, id)?);
+    let mut found = Vec::new();
+    let queue = queue_row(store, id)?;
     for (name, sub) in lookup::subs(store, id)? {
         let row = sub_row(store, sub)?;
         let stat = stat::count(store, sub, &queue, &row)?;

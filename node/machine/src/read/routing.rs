@@ -30,11 +30,14 @@ pub struct Routing {
 /// Routes messages, and refuses one that a queue would never take.
 pub fn routing(store: &impl Read, namespace: &str, messages: &[Message]) -> Result<Routing, ReadError> {
     let version = versions::active(store)?.max(OUTBOXES);
-    let (namespace, mut store) = (lookup::namespace(store, namespace)?, ReadOnly(store));
+    let namespace = lookup::namespace(store, namespace)?;
+    let mut store = ReadOnly(store);
     let mut tx = Tx::begin(&mut store, 0, Budget { rows_max: ROUTING_ROWS_MAX })?;
     tx.version = version;
-    let (mut walk, mut delays_ms) = (Walk::new(&tx, namespace), Vec::new());
-    let (mut queues, mut copies) = (BTreeMap::<(String, u64), Vec<u32>>::new(), 0);
+    let mut walk = Walk::new(&tx, namespace);
+    let mut delays_ms = Vec::new();
+    let mut queues = BTreeMap::<(String, u64), Vec<u32>>::new();
+    let mut copies = 0;
     for (nth, message) in messages.iter().enumerate() {
         for (name, id) in walk.targets(&tx, message)?.iter() {
             if tx.queue(*id)?.settings.retain.latest_per_key

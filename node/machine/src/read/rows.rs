@@ -33,7 +33,8 @@ pub(super) fn sub_row(store: &impl Read, id: SubId) -> Result<Sub, StoreError> {
 /// The subscription of a consumer, as it is numbered now; none if it was deleted, and the consumer is about
 /// to end.
 pub(super) fn place(store: &impl Read, consumer: &Consumer) -> Result<Option<SubId>, StoreError> {
-    let (sub, seat) = (consumer.sub_id(), consumer.seat_id());
+    let sub = consumer.sub_id();
+    let seat = consumer.seat_id();
     if store.get(&key::sub(sub))?.is_some() {
         return Ok(Some(sub));
     }
@@ -64,7 +65,8 @@ pub(super) fn first_not<T: Message + Default>(
     else {
         return Ok(0);
     };
-    let (mut low, mut high) = (last_u64(&first)?, last_u64(&last)?.saturating_add(1));
+    let mut low = last_u64(&first)?;
+    let mut high = last_u64(&last)?.saturating_add(1);
     while low < high {
         let middle = low + (high - low) / 2;
         match row::get(store, &key(middle))?.is_some_and(|row: T| is_true(&row)) {

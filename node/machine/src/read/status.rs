@@ -67,8 +67,8 @@ pub fn status(
 }
 
 fn of_row(kept: row::Status) -> Status {
-    let (outcome, row::Status { position, attempt, published_at_ms, failures, .. }) =
-        (kept.outcome(), kept.clone());
+    let outcome = kept.outcome();
+    let row::Status { position, attempt, published_at_ms, failures, .. } = kept.clone();
     let message = Peeked {
         position,
         state: State::Done,

@@ -35,7 +35,8 @@ pub enum Bindings<'a> {
 
 /// A queue with its options.
 pub fn declared(store: &impl Read, namespace: &str, name: &str) -> Result<Declared, ReadError> {
-    let (id, info) = (lookup::queue(store, namespace, name)?, super::queue(store, namespace, name)?);
+    let id = lookup::queue(store, namespace, name)?;
+    let info = super::queue(store, namespace, name)?;
     let Options { options, .. } = row::get(store, &key::options(id))?.unwrap_or_default();
     let consumers = match info.settings {
         Some(_) => rows::sub_row(store, lookup::sub(store, id, "")?)?.active(),
@@ -57,7 +58,8 @@ pub fn exchanges(
 ) -> Result<(Vec<(String, Exchange)>, bool), ReadError> {
     const _: () = assert!((PAGE_MAX as u64) < BINDINGS_MAX);
     let id = lookup::namespace(store, namespace)?;
-    let (all, mut found) = (key::exchanges(id), BTreeMap::new());
+    let all = key::exchanges(id);
+    let mut found = BTreeMap::new();
     for (name, _) in BUILT_IN.into_iter().filter(|(name, _)| *name > after) {
         found.insert(name.to_owned(), get(store, id, name)?.exchange);
     }

@@ -69,7 +69,8 @@ pub fn trace(
     }
     let end = key::of_queue(Table::Trace, id).end();
     let mut at = key::trace(id, from.max(first_about(store, id, position)?));
-    let (mut found, mut bytes) = (Trace::default(), 0);
+    let mut found = Trace::default();
+    let mut bytes = 0;
     for looked in 0.. {
         let Some((row, value)) = store.first(&at, &end)? else { break };
         let is_enough = found.events.len() >= PAGE_MAX as usize || bytes >= TRACE_READ_BYTES_MAX;

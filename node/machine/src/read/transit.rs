@@ -59,7 +59,8 @@ pub(super) fn outboxes_in(store: &impl Read, all: &Key) -> Result<Vec<Outbound>,
     let mut found = Vec::new();
     while let Some((place, value)) = store.first(&from, &all.end())? {
         let row: Transit = row::decode(&place, value)?;
-        let (key, cargo) = (Bytes::copy_from_slice(&place), row.cargo());
+        let key = Bytes::copy_from_slice(&place);
+        let cargo = row.cargo();
         let Transit { namespace, source, target, queue, messages, .. } = row;
         found.push(Outbound { key, namespace, source, target, cargo, queue, messages });
         from = Key::read(&place)?.next();
@@ -114,7 +115,9 @@ pub fn relay(
     target: u32,
     numbers: &[u64],
 ) -> Result<Relay, StoreError> {
-    let (namespace, mut parcels, mut bytes) = (key::namespace_of_transit(&outbox.key)?, Vec::new(), 0);
+    let namespace = key::namespace_of_transit(&outbox.key)?;
+    let mut parcels = Vec::new();
+    let mut bytes = 0;
     let queue = row::get::<Transit>(store, &Key::read(&outbox.key)?)?.map_or(0, |row| row.queue_id);
     let row = row::get::<row::Queue>(store, &key::queue(QueueId { namespace, queue }))?;
     let row::Partitioning { origin, defined, .. } = row.and_then(|row| row.partitioning).unwrap_or_default();
@@ -129,7 +132,9 @@ pub fn relay(
         let origin = if stored.parcel.is_routed { stored.parcel.origin } else { origin };
         parcels.push(Parcel { messages, origin, defined, ..stored.parcel });
     }
-    let (source, cargo, queue) = (outbox.source, outbox.cargo.into(), outbox.queue.clone());
+    let source = outbox.source;
+    let cargo = outbox.cargo.into();
+    let queue = outbox.queue.clone();
     let floor = if outbox.cargo == Cargo::Unplaced { oldest_parcel(store)? } else { 0 };
     Ok(Relay { namespace: bind(&outbox.namespace, target), source, cargo, queue, parcels, floor })
 }

@@ -38,7 +38,8 @@ pub fn user_by_id(store: &impl Read, id: u64) -> Result<Option<UserInfo>, StoreE
 pub fn users(store: &impl Read, after: &str, limit: u32) -> Result<(Vec<UserInfo>, bool), ReadError> {
     let limit = if limit == 0 { PAGE_MAX } else { limit.min(PAGE_MAX) } as usize;
     let all = key::all(Table::User);
-    let (mut from, end) = (rows::behind(&all, after, USER_NAME_BYTES_MAX)?, all.end());
+    let mut from = rows::behind(&all, after, USER_NAME_BYTES_MAX)?;
+    let end = all.end();
     let mut found = Vec::new();
     while let Some((row, value)) = store.first(&from, &end)? {
         if found.len() == limit {

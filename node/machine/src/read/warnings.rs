@@ -40,7 +40,9 @@ pub enum Warning {
 /// The warnings for a queue. The search for cycles reads at most [`PEEK_ROWS_MAX`] rules.
 pub fn warnings(store: &impl Read, namespace: &str, queue: &str) -> Result<Vec<Warning>, ReadError> {
     let (id, _) = lookup::whole_queue(store, namespace, queue)?;
-    let (mut found, mut owners, mut left) = (BTreeSet::new(), Owners::default(), PEEK_ROWS_MAX);
+    let mut found = BTreeSet::new();
+    let mut owners = Owners::default();
+    let mut left = PEEK_ROWS_MAX;
     for rule in rules(store, &key::of_queue(Table::Forward, id), &mut left)? {
         for to in rule.rules.queues().collect::<BTreeSet<_>>() {
             let names = (rule.subscription.clone(), to.to_owned());
@@ -63,7 +65,8 @@ pub fn warnings(store: &impl Read, namespace: &str, queue: &str) -> Result<Vec<W
         }
     }
     found.extend(of_topology(store, (namespace, queue), id)?);
-    let (all, mut from) = (key::of_queue(Table::Outbox, id), key::of_queue(Table::Outbox, id));
+    let all = key::of_queue(Table::Outbox, id);
+    let mut from = key::of_queue(Table::Outbox, id);
     let mut blocked = BTreeMap::new();
     for _ in 0..OUTBOXES_MAX {
         let Some((key, value)) = store.first(&from, &all.end())? else { break };
@@ -88,7 +91,8 @@ fn of_topology(
     (namespace, queue): (&str, &str),
     id: QueueId,
 ) -> Result<Vec<Warning>, ReadError> {
-    let (mut found, mut cursor) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut cursor = Vec::new();
     loop {
         let (page, next) = super::stopped_bindings(store, namespace, Bindings::ToQueue(queue), &cursor)?;
         found.extend(page.into_iter().map(|binding| Warning::BindingStopped(binding.source)));
@@ -127,7 +131,8 @@ fn leads_to(
     (from, goal): (&str, &str),
     left: &mut usize,
 ) -> Result<bool, StoreError> {
-    let (mut seen, mut next) = (BTreeSet::new(), vec![from.to_owned()]);
+    let mut seen = BTreeSet::new();
+    let mut next = vec![from.to_owned()];
     while let Some(queue) = next.pop().filter(|_| *left > 0) {
         let Some(id) = find(store, namespace, &queue)? else { continue };
         for rule in rules(store, &key::of_queue(Table::Forward, id), left)? {
@@ -145,12 +150,14 @@ fn find(store: &impl Read, namespace: u32, name: &str) -> Result<Option<QueueId>
 }
 
 fn rules(store: &impl Read, all: &Key, left: &mut usize) -> Result<Vec<Forwarding>, StoreError> {
-    let (mut found, mut from) = (Vec::new(), all.clone());
+    let mut found = Vec::new();
+    let mut from = all.clone();
     while *left > 0
         && let Some((key, value)) = store.first(&from, &all.end())?
     {
         found.push(row::decode(&key, value)?);
-        (from, *left) = (Key::read(&key)?.next(), *left - 1);
+        from = Key::read(&key)?.next();
+        *left = *left - 1;
     }
     Ok(found)
 }

@@ -205,7 +205,8 @@ pub(super) fn of_highest_priority<S: Store>(
 fn deal_suspects<S: Store>(tx: &mut Tx<'_, S>, id: SubId, room: &mut Allowance) -> Result<bool, StoreError> {
     while let Some(run) = if tx.sub(id)?.suspects > 0 { runs::first_suspect(&tx.rows, id)? } else { None } {
         let sub = *tx.sub(id)?;
-        let (first, mut idle) = (set_aside(tx, id)?, None);
+        let first = set_aside(tx, id)?;
+        let mut idle = None;
         let others = match sub.waiting {
             0 => Vec::new(),
             _ => next_waiting(&tx.rows, id, (sub.last_served, None), IDLE_LOOKED_FOR)?,
@@ -261,7 +262,8 @@ fn continue_keys<S: Store>(
     let mut from = all.clone();
     while let Some((row, value)) = tx.rows.first(&from, &all.end())? {
         let mut fields = key::Fields::of(&row);
-        let (position, consumer) = (fields.u64()?, fields.u64()?);
+        let position = fields.u64()?;
+        let consumer = fields.u64()?;
         // Whoever ended gets nothing more of a key, though what it held is not released yet.
         if set_aside == Some(consumer) || tx.find_consumer(consumer)?.is_none_or(|row| row.free() == 0) {
             from = key::next_of(id, consumer).end();
@@ -442,7 +444,8 @@ pub(super) fn lease<S: Store>(
     room.none_yet = false;
     let run = lease_run(tx, id, consumer, part)?;
     let sub = tx.sub(id)?;
-    let (is_keyed, has_several) = (sub.is_keyed(), sub.settings.per_key_inflight > 1);
+    let is_keyed = sub.is_keyed();
+    let has_several = sub.settings.per_key_inflight > 1;
     if is_keyed && (has_several || tx.version < BATCHED) {
         for (position, lane) in lanes::of(&tx.rows, id.queue, run.first, run.end())? {
             if lane != 0 {
@@ -454,7 +457,8 @@ pub(super) fn lease<S: Store>(
 }
 
 fn lease_run<S: Store>(tx: &mut Tx<'_, S>, id: SubId, consumer: u64, part: Run) -> Result<Run, StoreError> {
-    let (now_ms, from) = (tx.now_ms, tx.numbers_from()?);
+    let now_ms = tx.now_ms;
+    let from = tx.numbers_from()?;
     let sub = tx.sub(id)?;
     sub.next_token = sub.next_token.max(from);
     let first_token = sub.next_token;

@@ -118,7 +118,8 @@ fn judge(
     let biggest = sizes.iter().map(|size| size.bytes).max().unwrap_or(0);
     let QueueSettings { max_length, max_bytes, .. } = *settings;
     let lengths = lengths.iter().copied().map(u64::from);
-    let (count, bytes) = (lengths.len() as u64, lengths.clone().sum::<u64>());
+    let count = lengths.len() as u64;
+    let bytes = lengths.clone().sum::<u64>();
     let refused = |what, holds, more, limit| Ok(Some(Refusal::QueueFull { what, holds, more, limit }));
     if settings.on_full() == OnFull::DropOldest {
         let largest = lengths.max().unwrap_or(0);
@@ -136,7 +137,8 @@ fn judge(
     }
     for (subscription, id) in names()? {
         if let Some(size) = sizes.iter().filter(lags).find(|size| size.id == id) {
-            let (holds, limit) = (size.messages, size.max_lag);
+            let holds = size.messages;
+            let limit = size.max_lag;
             return Ok(Some(Refusal::LagReached { subscription, holds, more: count, limit }));
         }
     }
@@ -173,7 +175,8 @@ fn is_over(sum: u64, limit: u64) -> bool {
 /// Whether a queue or one of its subscriptions has a limit.
 pub(crate) fn is_limited<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, StoreError> {
     let row = tx.queue(queue)?;
-    let (limited, subs) = (row.settings.max_length != 0 || row.settings.max_bytes != 0, row.subs.len());
+    let limited = row.settings.max_length != 0 || row.settings.max_bytes != 0;
+    let subs = row.subs.len();
     for at in 0..subs {
         let sub = SubId { queue, sub: tx.queue(queue)?.subs[at] };
         if limited || tx.sub(sub)?.settings.max_lag != 0 {
@@ -218,7 +221,8 @@ fn drop_oldest<S: Store>(
     (mut messages, mut bytes): (u64, u64),
     published: (u64, u64),
 ) -> Result<(), StoreError> {
-    let (mut dropped, mut dropped_bytes) = (0, 0);
+    let mut dropped = 0;
+    let mut dropped_bytes = 0;
     while messages > 0 || bytes > 0 {
         if dropped >= published.0 && dropped_bytes >= published.1 && tx.is_full() {
             let tail = tx.queue(id.queue)?.next_position;

@@ -173,6 +173,7 @@ pub(crate) fn expiry_counts(value: &[u8]) -> Result<(u32, u32), StoreError> {
     let bad = || StoreError("an expiry record has invalid message counts".into());
     let (count, done) = value.split_first_chunk().ok_or_else(bad)?;
     let done = if done.is_empty() { [0; 4] } else { done.try_into().map_err(|_| bad())? };
-    let (count, done) = (u32::from_be_bytes(*count), u32::from_be_bytes(done));
+    let count = u32::from_be_bytes(*count);
+    let done = u32::from_be_bytes(done);
     if done < count { Ok((count, done)) } else { Err(bad()) }
 }

@@ -21,7 +21,8 @@ use crate::work::Kind;
 /// A subscription has a new number: its consumers begin to follow it.
 pub(crate) fn begin<S: Store>(tx: &mut Tx<'_, S>, sub: SubId) -> Result<(), StoreError> {
     let row = tx.sub(sub)?;
-    let (seat, some) = (SubId { sub: row.seat, ..sub }, row.consumers > 0);
+    let seat = SubId { sub: row.seat, ..sub };
+    let some = row.consumers > 0;
     let left = if some { follow(tx, sub, seat, 0, false)? } else { None };
     leave_rest(tx, seat, left.filter(|_| !planted(Bug::RestOfSessionForgotten)))
 }
@@ -90,7 +91,8 @@ fn follow<S: Store>(
     mut in_any_case: bool,
 ) -> Result<Option<u64>, StoreError> {
     tx.touch(sub);
-    let (mut at, end) = (key::sub_consumer(seat, from), key::of_sub(Table::SubConsumer, seat).end());
+    let mut at = key::sub_consumer(seat, from);
+    let end = key::of_sub(Table::SubConsumer, seat).end();
     while let Some((row, _)) = tx.rows.first(&at, &end)? {
         let consumer = last_u64(&row)?;
         if tx.consumer(consumer)?.sub_id() != sub {
@@ -164,7 +166,9 @@ fn end<S: Store>(tx: &mut Tx<'_, S>, seat: SubId, mut in_any_case: bool) -> Resu
 /// Removes a consumer's rows, but for its leases.
 pub(crate) fn forget<S: Store>(tx: &mut Tx<'_, S>, consumer: u64) -> Result<(), StoreError> {
     let row = tx.consumer(consumer)?;
-    let (session, seat, role) = (row.session.clone(), row.seat_id(), row.role());
+    let session = row.session.clone();
+    let seat = row.seat_id();
+    let role = row.role();
     tx.rows.delete(&key::consumer_name(seat.queue.namespace, SessionName::stored(&session)?))?;
     tx.rows.remove(&key::sub_consumer(seat, consumer), &[])?;
     let counts = tx.namespace(seat.queue.namespace)?;

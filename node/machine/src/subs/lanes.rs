@@ -31,7 +31,8 @@ pub(crate) fn of(
     from: u64,
     to: u64,
 ) -> Result<Vec<(u64, u64)>, StoreError> {
-    let (mut found, mut at) = (Vec::new(), from);
+    let mut found = Vec::new();
+    let mut at = from;
     while at < to {
         let chunk = chunk::holding(rows, queue, at)?;
         let stop = chunk.end().min(to);
@@ -157,7 +158,8 @@ pub(crate) fn finished<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, position: u64) 
 /// Puts on offer what can be, and only that.
 pub(crate) fn advance<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), StoreError> {
     let lane = tx.lane(id)?;
-    let (offered, closed) = (lane.offered, lane.parked || !lane.leased.is_empty());
+    let offered = lane.offered;
+    let closed = lane.parked || !lane.leased.is_empty();
     let low = match lane.queued {
         0 => None,
         _ if planted(Bug::KeyLostOnRetry) => waiting_from(&tx.rows, id, 0)?,
@@ -230,7 +232,8 @@ fn waiting(rows: &impl Read, sub: SubId, position: u64) -> Result<Option<Run>, S
 fn set_next<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), StoreError> {
     let most = tx.sub(id.sub)?.settings.per_key_inflight as usize;
     let lane = tx.lane(id)?;
-    let (holder, old) = (lane.holder, lane.next);
+    let holder = lane.holder;
+    let old = lane.next;
     let open = lane.queued > 0 && !lane.parked && (1..most).contains(&lane.leased.len());
     let next = match if open { lowest(&tx.rows, id)? } else { None } {
         Some(low) if waiting(&tx.rows, id.sub, low)?.is_some() => low,

@@ -49,8 +49,8 @@ pub(crate) fn reached(
 pub(super) fn spend<S: Store>(tx: &mut Tx<'_, S>, id: SubId, tenant: u64) -> Result<(), StoreError> {
     let sub = *tx.sub(id)?;
     let Some(limits) = sub.limits.filter(|limits| limits.interval_ns != 0) else { return Ok(()) };
-    let (place, now_ns) =
-        (key::bucket(SubId { sub: sub.seat, ..id }, tenant), tx.now_ms.saturating_mul(NS_PER_MS));
+    let place = key::bucket(SubId { sub: sub.seat, ..id }, tenant);
+    let now_ns = tx.now_ms.saturating_mul(NS_PER_MS);
     let old: Bucket = row::get(&tx.rows, &place)?.unwrap_or_default();
     let is_current = old.revision == sub.limits_revision;
     let full_at_ns =
@@ -75,7 +75,8 @@ pub(super) fn spend<S: Store>(tx: &mut Tx<'_, S>, id: SubId, tenant: u64) -> Res
 /// Handles a bucket's timer. Returns the subscription, with the number 0 if it is gone, and the tenant.
 pub(crate) fn refill<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(SubId, u64), StoreError> {
     let place = key::row_of_deadline(timer)?;
-    let (seat, tenant) = (key::leading_sub(&place)?, key::last_u64(&place)?);
+    let seat = key::leading_sub(&place)?;
+    let tenant = key::last_u64(&place)?;
     let bucket: Bucket = row::get(&tx.rows, &place)?.unwrap_or_default();
     tx.rows.remove(&Key::read(timer)?, &[])?;
     let due_ms = bucket.full_at_ns.div_ceil(NS_PER_MS);
@@ -102,7 +103,8 @@ pub(super) fn count<S: Store>(
     let mut tenant: Tenant = row::get(&tx.rows, &place)?.unwrap_or_default();
     if run.state == State::Ready {
         let sub = tx.sub(id)?;
-        (sub.throttled, tenant.throttled) = (by(sub.throttled, run.count), by(tenant.throttled, run.count));
+        sub.throttled = by(sub.throttled, run.count);
+        tenant.throttled = by(tenant.throttled, run.count);
         sub.is_rethrottling &= sub.throttled > 0;
     } else {
         tenant.leased = by(tenant.leased, run.count);
@@ -122,7 +124,8 @@ pub(super) fn refresh<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         let (Some(sub), Some(tenant)) = (*tx.find_sub(id)?, row::get::<Tenant>(&tx.rows, &place)?) else {
             continue;
         };
-        let (all, mut next) = (key::throttled_of(id, number), Bytes::new());
+        let all = key::throttled_of(id, number);
+        let mut next = Bytes::new();
         if tenant.throttled > 0
             && reached(&tx.rows, (id, &sub), number)?.is_none()
             && let Some((first, _)) = tx.rows.first(&all, &all.end())?

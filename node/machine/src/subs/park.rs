@@ -145,7 +145,8 @@ pub(crate) fn discard_key<S: Store>(
     end: u64,
     most: u64,
 ) -> Result<u64, StoreError> {
-    let (mut discarded, mut from) = (0, 0);
+    let mut discarded = 0;
+    let mut from = 0;
     while discarded < most {
         let next = lanes::waiting_from(&tx.rows, id, from)?.filter(|position| *position < end);
         let Some(position) = next else {

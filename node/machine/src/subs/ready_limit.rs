@@ -49,7 +49,8 @@ pub(crate) fn note_sizes<S: Store>(
     if queue.ready_limit.is_none() || queue.settings.max_bytes == 0 {
         return Ok(());
     }
-    let (before, sizes) = (queue.body_bytes, sizes());
+    let before = queue.body_bytes;
+    let sizes = sizes();
     queue.body_bytes += sizes.iter().copied().map(u64::from).sum::<u64>();
     if queue.body_bytes == before {
         return Ok(());
@@ -91,8 +92,10 @@ fn ready<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(u64, u64), StoreErr
 
 /// How many more messages the subscription's consumers would take.
 fn free_credit<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<u64, StoreError> {
-    let (sub, all) = (*tx.sub(id)?, key::of_sub(Table::Waiting, id));
-    let (mut from, mut free) = (all.clone(), 0);
+    let sub = *tx.sub(id)?;
+    let all = key::of_sub(Table::Waiting, id);
+    let mut from = all.clone();
+    let mut free = 0;
     for _ in 0..if sub.paused { 0 } else { CONSUMERS_COUNTED.min(sub.waiting as usize) } {
         let Some((row, _)) = tx.rows.first(&from, &all.end())? else { break };
         free += tx.consumer(key::last_u64(&row)?)?.free();
@@ -109,17 +112,24 @@ pub(crate) fn check_room<S: Store>(
 ) -> Result<(), Stop> {
     let Some((max_length, max_bytes)) = limits(tx.queue(queue)?, OnFull::Reject) else { return Ok(()) };
     let sizes = sizes();
-    let (count, more) = (sizes.len() as u64, sizes.iter().copied().map(u64::from).sum());
-    let (mut longest, mut biggest, mut is_long, mut is_big) = (0, 0, false, false);
+    let count = sizes.len() as u64;
+    let more = sizes.iter().copied().map(u64::from).sum();
+    let mut longest = 0;
+    let mut biggest = 0;
+    let mut is_long = false;
+    let mut is_big = false;
     for sub in tx.queue(queue)?.subs.clone() {
         let id = SubId { queue, sub };
-        let ((length, bytes), free) = (ready(tx, id)?, free_credit(tx, id)?);
-        (longest, biggest) = (longest.max(length), biggest.max(bytes));
+        let (length, bytes) = ready(tx, id)?;
+        let free = free_credit(tx, id)?;
+        longest = longest.max(length);
+        biggest = biggest.max(bytes);
         // The last message finds the most in front of it.
         let in_front = (length + count).saturating_sub(1 + free);
         let needed =
             if in_front == 0 { sizes.iter().copied().max().unwrap_or(0).into() } else { bytes + more };
-        (is_long, is_big) = (is_long || in_front >= max_length, is_big || needed > max_bytes);
+        is_long = is_long || in_front >= max_length;
+        is_big = is_big || needed > max_bytes;
     }
     match (is_long, is_big) {
         (true, _) => {
@@ -177,7 +187,8 @@ fn is_handing_over<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<bool, Stor
 
 /// At the start of an entry: trims the marked subscriptions, as far as there is room.
 pub(crate) fn trim_marked<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
-    let (all, until) = (key::all_over_limit(), tx.rows.touched() + tx.room(1).min(FORWARD_ROWS_MIN));
+    let all = key::all_over_limit();
+    let until = tx.rows.touched() + tx.room(1).min(FORWARD_ROWS_MIN);
     while tx.rows.touched() < until
         && let Some((row, value)) = tx.rows.uncounted().first(&all, &all.end())?
     {

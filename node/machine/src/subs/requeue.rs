@@ -43,7 +43,8 @@ pub(crate) fn fail<S: Store>(
 ) -> Result<(), StoreError> {
     let row = tx.sub(sub)?;
     row.counts.failed += part.count;
-    let (settings, is_told) = (row.settings, row.forwards || row.keep_status_ms != 0);
+    let settings = row.settings;
+    let is_told = row.forwards || row.keep_status_ms != 0;
     failures::note(tx, sub, &mut part, failed.reason)?;
     if settings.max_attempts == 0 || part.attempt < settings.max_attempts {
         let state = match failed.again {
@@ -113,7 +114,8 @@ pub(crate) fn go_back<S: Store>(
     behind: &mut Behind,
 ) -> Result<(), StoreError> {
     let now_ms = tx.now_ms;
-    let (mut at, mut gone) = (part.first, Vec::new());
+    let mut at = part.first;
+    let mut gone = Vec::new();
     while at < part.end() {
         let chunk = chunk::holding(&tx.rows, sub.queue, at)?;
         let stop = chunk.end().min(part.end());
@@ -209,7 +211,8 @@ pub(crate) fn revoke_behind<S: Store>(
 ) -> Result<(), StoreError> {
     let now_ms = tx.now_ms;
     for (lane, lowest) in &behind.lowest {
-        let (lane, lowest) = (*lane, *lowest);
+        let lane = *lane;
+        let lowest = *lowest;
         let held = match lane {
             0 => runs::held(&tx.rows, sub, consumer, lowest, u64::MAX)?,
             lane => singles(tx, LaneId { sub, lane }, lowest)?,

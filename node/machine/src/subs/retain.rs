@@ -63,7 +63,8 @@ pub(crate) fn note_latest<S: Store>(
     queue: QueueId,
     chunk: &Chunk,
 ) -> Result<Vec<u64>, StoreError> {
-    let (mut superseded, mut latest) = (Vec::new(), 0);
+    let mut superseded = Vec::new();
+    let mut latest = 0;
     // How many messages of other chunks are not the latest any more, by the first positions.
     let mut former: BTreeMap<u64, i32> = BTreeMap::new();
     let defers = tx.version >= JOINS && (tx.is_full() || chunk.count() > LARGE_CHUNK);

@@ -215,7 +215,8 @@ pub(crate) fn make_ready<S: Store>(tx: &mut Tx<'_, S>, id: SubId, run: Run) -> R
 /// Subscriptions that are behind go on looking, as far as there is room; at least one does. They take turns,
 /// or one with a long backlog would stop the deliveries of all after it.
 pub(crate) fn go_on<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
-    let (all, turn) = (key::all_looking(), key::looking_turn());
+    let all = key::all_looking();
+    let turn = key::looking_turn();
     let mut next = None;
     if let Some(from) = tx.rows.get(&turn)? {
         tx.rows.delete(&turn)?;

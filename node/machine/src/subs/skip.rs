@@ -9,7 +9,8 @@ use crate::tx::Tx;
 /// Before a message is stored: nothing is in between for any subscription. One that has not looked that far
 /// finds out when it does.
 pub(crate) fn skip_lost<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
-    let (from, to) = (tx.queue(queue)?.next_position, tx.next_position(queue)?);
+    let from = tx.queue(queue)?.next_position;
+    let to = tx.next_position(queue)?;
     if from == to {
         return Ok(());
     }

@@ -23,11 +23,12 @@ pub(crate) const OVERHEAD_BYTES: u64 = 80;
 
 /// Sets how long a subscription keeps statuses. Zero also discards those that it has.
 pub(crate) fn keep_for<S: Store>(tx: &mut Tx<'_, S>, id: SubId, keep_ms: u64) -> Result<(), Stop> {
-    let (mut set, queue) = (tx.sub(id)?.status_set, tx.queue(id.queue)?);
+    let mut set = tx.sub(id)?.status_set;
+    let queue = tx.queue(id.queue)?;
     if set == 0 && keep_ms != 0 {
         if queue.status_sets.len() >= STATUS_SUBSCRIPTIONS_MAX {
-            let (what, limit) =
-                ("subscriptions of a queue that keep statuses", STATUS_SUBSCRIPTIONS_MAX as u64);
+            let what = "subscriptions of a queue that keep statuses";
+            let limit = STATUS_SUBSCRIPTIONS_MAX as u64;
             return Err(Refusal::LimitReached { what, limit }.into());
         }
         set = u32::MAX - queue.status_sets_used;
@@ -38,7 +39,8 @@ pub(crate) fn keep_for<S: Store>(tx: &mut Tx<'_, S>, id: SubId, keep_ms: u64) ->
         tx.rows.insert(&key::garbage_sub(SubId { sub: std::mem::take(&mut set), ..id }), Bytes::new())?;
     }
     let sub = tx.sub(id)?;
-    (sub.keep_status_ms, sub.status_set) = (keep_ms, set);
+    sub.keep_status_ms = keep_ms;
+    sub.status_set = set;
     Ok(())
 }
 
@@ -175,7 +177,8 @@ fn count<S: Store>(
     value: &[u8],
     by: fn(u64, u64) -> u64,
 ) -> Result<(), StoreError> {
-    let (id, bytes) = (key::leading_sub(place)?.queue, value.len() as u64 + OVERHEAD_BYTES);
+    let id = key::leading_sub(place)?.queue;
+    let bytes = value.len() as u64 + OVERHEAD_BYTES;
     let Some(queue) = tx.find_queue(id)? else { return Ok(()) };
     queue.status_bytes = by(queue.status_bytes, bytes);
     let counts = tx.namespace(id.namespace)?;

@@ -27,7 +27,8 @@ pub(crate) fn after_publish<S: Store>(
     superseded: &[u64],
 ) -> Result<(), StoreError> {
     let row = tx.queue(queue)?;
-    let (retain, due_ms) = (row.settings.retain, row.retain_due_ms);
+    let retain = row.settings.retain;
+    let due_ms = row.retain_due_ms;
     if retain.for_ms != 0 && due_ms == 0 {
         set_due(tx, queue)?;
     }
@@ -283,7 +284,9 @@ fn pass_all<S: Store>(
 /// Has a tick look when the oldest batch within the bounds is too old.
 fn set_due<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
     let row = tx.queue(queue)?;
-    let (old, has_age, from) = (row.retain_due_ms, row.settings.retain.for_ms != 0, row.kept_from);
+    let old = row.retain_due_ms;
+    let has_age = row.settings.retain.for_ms != 0;
+    let from = row.kept_from;
     let oldest = if has_age { chunk::from(&tx.rows, queue, from)? } else { None };
     let info = oldest.as_ref().map(|chunk| size::counted(tx, queue, chunk)).transpose()?.flatten();
     // A chunk with a far event time may leave for another reason, and must not delay the next.
@@ -358,7 +361,8 @@ fn drop_everywhere<S: Store>(
 fn drop_stretch<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, from: u64, to: u64) -> Result<(), StoreError> {
     let tail = tx.queue(sub.queue)?.next_position;
     let row = tx.sub(sub)?;
-    let (cursor, to) = (row.cursor, to.min(row.seen_end(tail)));
+    let cursor = row.cursor;
+    let to = to.min(row.seen_end(tail));
     let mut at = from;
     while at < to.min(cursor) {
         let run = runs::at_or_after(&tx.rows, sub, at)?;

@@ -43,7 +43,8 @@ pub(super) fn deal<S: Store>(
         }
         let tenant = if run.tenant == 0 { tenants.at(&tx.rows, run.first)? } else { run.tenant };
         if !is_whole && limits::reached(&tx.rows, (id, &sub), tenant)?.is_some() {
-            let (mut end, most) = (run.first + 1, run.end().min(run.first + room.count(tx, 1)));
+            let mut end = run.first + 1;
+            let most = run.end().min(run.first + room.count(tx, 1));
             while end < most && room.is_left(tx) && tenants.at(&tx.rows, end)? == tenant {
                 tx.rows.work(1);
                 end += 1;

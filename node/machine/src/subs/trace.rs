@@ -40,7 +40,9 @@ pub(crate) fn note<S: Store>(
         ..Event::default()
     };
     if let State::Leased { consumer, first_token, .. } = run.state {
-        (event.consumer, event.first_token, event.attempt) = (consumer, first_token, run.attempt);
+        event.consumer = consumer;
+        event.first_token = first_token;
+        event.attempt = run.attempt;
         event.name = tx.find_consumer(consumer)?.map_or_else(String::new, |row| row.label.clone());
     }
     tx.traced.push((sub.queue, event));
@@ -85,7 +87,8 @@ pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         if !is_on(tx, queue)? {
             continue;
         }
-        let (mut part, mut bytes) = (Vec::new(), 0);
+        let mut part = Vec::new();
+        let mut bytes = 0;
         for event in events {
             bytes += event.encoded_len();
             part.push(event);

@@ -10,7 +10,8 @@ const TOTAL_BYTES: usize = 4;
 
 /// The row for a chunk with bodies of these sizes. `before`: the total of the queue's earlier rows.
 pub(crate) fn encode(before: u64, sizes: &[u32]) -> Bytes {
-    let (mut row, mut total) = (before.to_be_bytes().to_vec(), 0u32);
+    let mut row = before.to_be_bytes().to_vec();
+    let mut total = 0u32;
     for size in sizes {
         total = total.saturating_add(*size);
         row.put_u32(total);

@@ -401,7 +401,8 @@ pub(crate) fn count_until(
     if !enough(count)? {
         return Ok(count);
     }
-    let (mut less, mut most) = (0, count);
+    let mut less = 0;
+    let mut most = count;
     while most - less > 1 {
         let half = less + (most - less) / 2;
         if enough(half)? { most = half } else { less = half }
@@ -432,7 +433,8 @@ pub(crate) fn at_time(
     first: u64,
     next: u64,
 ) -> Result<u64, StoreError> {
-    let (mut low, mut high) = (first, next);
+    let mut low = first;
+    let mut high = next;
     while low < high {
         let middle = low + (high - low) / 2;
         let chunk = at_or_after(rows, queue, middle)?;
@@ -472,7 +474,8 @@ mod tests {
         let body = Bytes::from(vec![7; lengths.iter().sum::<u32>() as usize]);
         let row = Chunk::encode(1, 0, &lengths, &body, &Columns::default());
         let chunk = Chunk::decode(&key::chunk(QueueId { namespace: 1, queue: 1 }, 5), row).expect("a chunk");
-        let (store, body) = (crate::MemoryStore::new(), Body::new(body));
+        let store = crate::MemoryStore::new();
+        let body = Body::new(body);
         let is_part = |position| {
             let kept = chunk.kept_message(&body, position).expect("a message");
             assert_eq!(kept, chunk.head(&body, position).expect("a message"));

@@ -86,6 +86,9 @@ impl Consumer {
 
     /// It goes on in another subscription, or under another number of its own, where it holds nothing yet.
     pub(crate) fn begin_in(&mut self, sub: u32) {
-        (self.sub, self.outstanding, self.outstanding_bytes, self.alone) = (sub, 0, 0, false);
+        self.sub = sub;
+        self.outstanding = 0;
+        self.outstanding_bytes = 0;
+        self.alone = false;
     }
 }

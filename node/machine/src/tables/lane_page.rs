@@ -69,7 +69,8 @@ pub(crate) fn edited(mut page: &[u8], changes: &[(u64, Option<Vec<u8>>)]) -> Res
 
 /// Takes a half-full page off the front of one that is too long. Returns its last hash and its records.
 pub(crate) fn split_off<'a>(page: &mut &'a [u8]) -> Result<Option<(u64, &'a [u8])>, StoreError> {
-    let (whole, mut rest) = (*page, *page);
+    let whole = *page;
+    let mut rest = *page;
     while whole.len() > BYTES_MAX
         && let Some((hash, _)) = take(&mut rest)?
         && !rest.is_empty()

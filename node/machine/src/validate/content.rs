@@ -87,7 +87,8 @@ fn check(message: &Message) -> Result<(), Refusal> {
 
 fn check_headers(headers: &[Header]) -> Result<(), Refusal> {
     let size = |header: &Header| header.name.len() + header.value.len();
-    let (mut count, mut bytes) = (headers.len(), headers.iter().map(size).sum::<usize>());
+    let mut count = headers.len();
+    let mut bytes = headers.iter().map(size).sum::<usize>();
     if count > HEADERS_MAX || bytes > HEADER_BYTES_MAX {
         let own = FORWARD_HEADERS.iter().chain(&SCHEDULE_HEADERS).map(|name| (name, OWN_HEADER_BYTES_MAX));
         for (name, longest) in own.chain(PACKED_HEADERS.iter().map(|name| (name, PACKED_HEADER_BYTES_MAX))) {

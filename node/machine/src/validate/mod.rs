@@ -124,7 +124,8 @@ pub(crate) fn unpark(command: &Unpark) -> Result<(), Refusal> {
         return invalid("action", "unknown value");
     }
     let selector = &command.selector;
-    let (from, to) = (selector.from_position, selector.to_position);
+    let from = selector.from_position;
+    let to = selector.to_position;
     if to != 0 && from > to {
         return invalid("selector", format!("start position {from} is after end position {to}"));
     }

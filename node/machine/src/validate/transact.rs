@@ -124,7 +124,9 @@ fn require(require: &Require) -> Result<(), Refusal> {
             Name::queue("queue", queue)?;
             Name::or_default("subscription", subscription)?;
             let outcome = Outcome::Extend.into();
-            let (first_position, count, first_token) = (*first_position, *count, *first_token);
+            let first_position = *first_position;
+            let count = *count;
+            let first_token = *first_token;
             let range = SettleRange { first_position, count, first_token, outcome, ..SettleRange::default() };
             Range::check(&range, &[]).map(drop)
         }

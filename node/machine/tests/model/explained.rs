@@ -49,7 +49,9 @@ pub const OBSTACLES: [&str; 12] = [
 
 /// The state after some entries.
 pub fn after(entries: &[Entry]) -> Result<MemoryStore, String> {
-    let (mut naive, mut store, mut clock_ms) = (Naive::default(), MemoryStore::new(), 1_000_000u64);
+    let mut naive = Naive::default();
+    let mut store = MemoryStore::new();
+    let mut clock_ms = 1_000_000u64;
     for entry in entries {
         clock_ms = clock_ms.saturating_add_signed(entry.advance_ms);
         naive.begin(quorate_machine::FORMAT_VERSION, clock_ms);
@@ -147,7 +149,9 @@ impl Cured {
     }
 
     fn cure(&mut self, of: Of<'_>, obstacle: Option<&Obstacle>) -> Result<(), String> {
-        let (namespace, queue, name) = (of.0.to_owned(), of.1.to_owned(), of.2.to_owned());
+        let namespace = of.0.to_owned();
+        let queue = of.1.to_owned();
+        let name = of.2.to_owned();
         match obstacle {
             Some(Obstacle::Paused { .. }) => {
                 self.entry(Op::Pause(Pause { namespace, queue, name, paused: false })).map(drop)
@@ -160,7 +164,8 @@ impl Cured {
                 self.entry(Op::Attach(attach)).map(drop)
             }
             Some(Obstacle::Away { .. }) => self.each(of, |consumer| {
-                let (id, generation) = (consumer.consumer, consumer.generation);
+                let id = consumer.consumer;
+                let generation = consumer.generation;
                 consumer.is_away.then_some(Op::Detach(Detach { consumer: id, generation, died: false }))
             }),
             Some(
@@ -173,7 +178,8 @@ impl Cured {
             ) => {
                 self.settle(of)?;
                 self.each(of, |consumer| {
-                    let (id, generation) = (consumer.consumer, consumer.generation);
+                    let id = consumer.consumer;
+                    let generation = consumer.generation;
                     let more = Credit { consumer: id, generation, credit: 5, away: 0 };
                     (consumer.credit == 0 && !consumer.is_away).then_some(Op::Credit(more))
                 })

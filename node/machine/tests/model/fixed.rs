@@ -14,7 +14,8 @@ fn compare(ops: &[Op], machine: Machine) {
 fn dead_letter_pending_during_an_upgrade_gets_the_headers_of_the_new_format_version() {
     let queue =
         QueueSettings { max_length: 1, on_full: OnFull::DropOldest.into(), ..QueueSettings::default() };
-    let (plain, forward) = (CreateQueue::default, Forward { dropped: "dead".into(), ..Forward::default() });
+    let plain = CreateQueue::default;
+    let forward = Forward { dropped: "dead".into(), ..Forward::default() };
     let headers = vec![Header { name: "forwarded-through".into(), value: "elsewhere".into() }];
     let (lengths, messages) =
         Publish::pack(&vec![prost::Message::encode_to_vec(&Message { headers, ..Message::default() }); 8]);

@@ -110,8 +110,8 @@ fn entries() -> impl Strategy<Value = Vec<Entry>> {
 
 /// The same, with queue options and exchanges.
 fn routed_entries() -> impl Strategy<Value = Vec<Entry>> {
-    let (options, routing) =
-        (prop::array::uniform3(topology::options()), prop::collection::vec(topology::routing(), 0..40));
+    let options = prop::array::uniform3(topology::options());
+    let routing = prop::collection::vec(topology::routing(), 0..40);
     let more = prop::collection::vec(prop::collection::vec(topology::op(), 0..4), 0..40);
     (entries(), options, routing, more).prop_map(|(mut entries, options, routing, more)| {
         for (create, twist) in entries[0].ops.iter_mut().zip(options) {
@@ -307,7 +307,8 @@ fn failed(problem: String) -> TestCaseError {
 
 /// Carries out entries by the model and, if there is one, by the machine.
 fn run(entries: Vec<Entry>, mut machine: Option<Machine>, tally: &mut Tally) -> Result<(), TestCaseError> {
-    let (mut naive, mut names) = (Naive::default(), rules::Names::default());
+    let mut naive = Naive::default();
+    let mut names = rules::Names::default();
     // Without a machine, some histories still get to fan-outs that take several entries.
     naive.entry_rows = entries.len().is_multiple_of(4).then_some(ROWS_PER_COPY);
     let mut clock_ms = 1_000_000u64;
@@ -315,8 +316,8 @@ fn run(entries: Vec<Entry>, mut machine: Option<Machine>, tally: &mut Tally) -> 
         clock_ms = clock_ms.saturating_add_signed(entry.advance_ms);
         let version = machine.as_ref().map_or(FORMAT_VERSION, Machine::version);
         if let Some(machine) = &machine {
-            (naive.entry_rows, naive.told) =
-                (Some(machine.rows_max), Some(machine.begun(clock_ms).map_err(failed)?));
+            naive.entry_rows = Some(machine.rows_max);
+            naive.told = Some(machine.begun(clock_ms).map_err(failed)?);
         }
         naive.begin(version, clock_ms);
         naive.told = None;
@@ -324,7 +325,8 @@ fn run(entries: Vec<Entry>, mut machine: Option<Machine>, tally: &mut Tally) -> 
             // Trimming has a smaller budget than its entry. The marks that it did not reach stay.
             machine.is_cut |= !naive.over_limit().is_empty();
         }
-        let (mut verbs, mut expected): (Vec<Op>, Vec<Outcome>) = (Vec::new(), Vec::new());
+        let mut verbs: Vec<Op> = Vec::new();
+        let mut expected: Vec<Outcome> = Vec::new();
         let mut told: Vec<Step> = Vec::new();
         for op in &entry.ops {
             // A leader proposes nothing that the active version lacks.
@@ -420,7 +422,9 @@ proptest! {
 #[test]
 #[ignore = "full tier: slow"]
 fn generated_cases_exercise_the_explain_commands_advice_for_every_cause_of_a_stall() {
-    let (mut runner, entries, mut met) = (TestRunner::deterministic(), entries(), Tally::new());
+    let mut runner = TestRunner::deterministic();
+    let entries = entries();
+    let mut met = Tally::new();
     for _ in 0..CASES_COUNTED / 4 {
         let case = entries.new_tree(&mut runner).expect("nothing is filtered").current();
         let mut cured = explained::after(&case).and_then(explained::Cured::new).expect("it is a state");

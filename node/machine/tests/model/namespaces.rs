@@ -101,7 +101,8 @@ pub fn placed(mut op: Op) -> Op {
     };
     for queue in queues {
         if let (other @ ("shop" | "bank"), name) = parts(queue) {
-            (*namespace, *queue) = (other.into(), name.to_owned());
+            *namespace = other.into();
+            *queue = name.to_owned();
         }
     }
     op

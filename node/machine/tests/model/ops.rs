@@ -240,7 +240,8 @@ impl Input {
                 naive.consumers.iter().map(|(id, row)| (*id, row.generation)).collect();
             share_of(&all, share).copied().unwrap_or((999, 1))
         };
-        let (namespace, stale_by) = (namespace(), |stale: bool| u64::from(stale));
+        let namespace = namespace();
+        let stale_by = |stale: bool| u64::from(stale);
         match self {
             Input::Create { queue, spoilt, retain } => subs::create_queue(naive, *queue, *spoilt, *retain),
             Input::UpdateQueue { queue, ttl_ms, priorities, revision, retain } => {
@@ -309,7 +310,8 @@ impl Input {
             Resume::Yes => publish::known_producer(naive, *producer).0,
             Resume::Another => publish::known_producer(naive, producer + 1).0,
         };
-        let (ttl_ms, holder) = (*ttl_ms, Bytes::from(vec![*holder; 16]));
+        let ttl_ms = *ttl_ms;
+        let holder = Bytes::from(vec![*holder; 16]);
         Op::OpenProducer(OpenProducer { namespace: namespace(), session, ttl_ms, holder, resume })
     }
 }

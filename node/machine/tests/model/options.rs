@@ -101,7 +101,9 @@ impl Change {
 }
 
 fn identified(publish: Publish, first: u8) -> Publish {
-    let (mut rest, mut all, mut found) = (publish.messages.clone(), Vec::new(), 0);
+    let mut rest = publish.messages.clone();
+    let mut all = Vec::new();
+    let mut found = 0;
     for (nth, length) in (usize::from(first)..).zip(&publish.lengths) {
         let Ok(mut message) = Message::decode(rest.split_to(rest.len().min(*length as usize))) else {
             return publish;
@@ -123,7 +125,8 @@ fn cancel(naive: &Naive, share: u8) -> Option<Op> {
         queue.subs.values().flat_map(|sub| sub.open()).map(move |row| (name, row.position, &row.id))
     });
     let (queue, position, id) = *share_of(&Vec::from_iter(open), share.into())?;
-    let (queue, position) = (queue.clone(), if id.is_empty() { position } else { 0 });
+    let queue = queue.clone();
+    let position = if id.is_empty() { position } else { 0 };
     let cancel =
         Cancel { queue, position, id: id.clone(), if_delayed: share.is_multiple_of(2), in_any_state: true };
     Some(Op::Transact(Transact { cancel: vec![cancel], ..Transact::default() }))

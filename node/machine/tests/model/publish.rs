@@ -172,7 +172,8 @@ impl Publishing {
             Twist::Next | Twist::Prioritised => {}
             Twist::NoSession => (producer, epoch, first_seq, acked) = (0, 0, 0, 0),
             Twist::Repeat => {
-                (first_seq, acked) = ((last_seq + 1).saturating_sub(self.back).max(1), acked_seq);
+                first_seq = (last_seq + 1).saturating_sub(self.back).max(1);
+                acked = acked_seq;
             }
             Twist::Forgotten => (first_seq, acked) = (acked_seq.max(1), acked_seq),
             Twist::Gap => first_seq += 1 + self.back,

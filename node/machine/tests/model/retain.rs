@@ -80,7 +80,8 @@ impl Was {
 
     /// Counts what a command brought about.
     pub fn count(&self, naive: &Naive, queue: &Queue, op: &Op, effects: &[Effect], tally: &mut Tally) {
-        let (before, retain) = (&self.0, queue.settings.retain);
+        let before = &self.0;
+        let retain = queue.settings.retain;
         let is_gone = |batch: &&Together| !queue.batches.iter().any(|other| other.first == batch.first);
         for batch in before.batches.iter().filter(is_gone).filter(|batch| !batch.is_past) {
             let after = queue.messages_from(batch.end);

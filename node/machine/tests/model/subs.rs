@@ -150,7 +150,8 @@ pub fn update_queue(
         (false, _) if ttl_ms % 11 == 5 => OnFull::Reject,
         (false, _) => OnFull::Unspecified,
     };
-    let (retain, on_full) = (of_updated(known, drawn), on_full.into());
+    let retain = of_updated(known, drawn);
+    let on_full = on_full.into();
     let trace_bytes = match ttl_ms % 13 {
         7 => 1 + ttl_ms % 3 * (1 << 29),
         _ => known.map_or(0, |row| row.settings.trace_bytes),
@@ -243,18 +244,21 @@ pub fn update_sub(
 }
 
 pub fn delete_sub(place: Place) -> Op {
-    let (queue, name) = (QUEUES[place.0].into(), SUBS[place.1].into());
+    let queue = QUEUES[place.0].into();
+    let name = SUBS[place.1].into();
     Op::DeleteSub(DeleteSub { namespace: namespace(), queue, name })
 }
 
 pub fn pause(place: Place, paused: bool) -> Op {
-    let (queue, name) = (QUEUES[place.0].into(), sub_name(place.1, paused));
+    let queue = QUEUES[place.0].into();
+    let name = sub_name(place.1, paused);
     Op::Pause(Pause { namespace: namespace(), queue, name, paused })
 }
 
 pub fn seek(naive: &Naive, place: Place, begin: Begin) -> Op {
     let to = begin.start(naive.queues.get(QUEUES[place.0]));
-    let (queue, name) = (QUEUES[place.0].into(), sub_name(place.1, to.at.is_multiple_of(2)));
+    let queue = QUEUES[place.0].into();
+    let name = sub_name(place.1, to.at.is_multiple_of(2));
     Op::Seek(Seek { namespace: namespace(), queue, name, to })
 }
 

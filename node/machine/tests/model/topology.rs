@@ -180,7 +180,8 @@ impl Twist {
             (Self::Options(options, (max_length, max_bytes, rejects)), Op::CreateQueue(mut create)) => {
                 if options.ready_limit.is_some() && max_length + max_bytes > 0 {
                     let on_full = if *rejects { OnFull::Reject } else { OnFull::DropOldest };
-                    (create.queue.max_length, create.queue.max_bytes) = (*max_length, *max_bytes);
+                    create.queue.max_length = *max_length;
+                    create.queue.max_bytes = *max_bytes;
                     create.queue.on_full = on_full.into();
                 }
                 // So that messages die in several queues.
@@ -194,7 +195,9 @@ impl Twist {
                 other => other,
             },
             (Self::Role(role, priority, discards, once), Op::Attach(mut attach)) => {
-                (attach.role, attach.priority, attach.discards) = (*role, *priority, *discards);
+                attach.role = *role;
+                attach.priority = *priority;
+                attach.discards = *discards;
                 attach.once = *once;
                 Op::Attach(attach)
             }

@@ -215,7 +215,8 @@ impl Transacting {
         let row = naive.producers.get(&producer);
         let last = row.and_then(|row| row.transactions.keys().last().copied()).unwrap_or(0);
         let acked = row.map_or(0, |row| row.transactions_acked);
-        let (mut seq, mut acked_seq) = (last.max(acked) + 1, (acked + self.acks).min(last));
+        let mut seq = last.max(acked) + 1;
+        let mut acked_seq = (acked + self.acks).min(last);
         match self.twist {
             Twist::Next => {}
             Twist::Later => seq += 3,

@@ -40,7 +40,8 @@ fn token(name: &str, expires_ms: u64) -> ApiToken {
 
 fn shaped(shape: usize) -> User {
     let admin = || grant("*", 0, "*", &[Permission::Admin]);
-    let (password, tokens) = ("$".to_owned(), vec![token("a", 0)]);
+    let password = "$".to_owned();
+    let tokens = vec![token("a", 0)];
     match shape {
         0 => User { password, grants: vec![admin()], ..User::default() },
         1 => User { tokens, grants: vec![admin()], ..User::default() },

@@ -21,7 +21,8 @@ fn note(subject: String) -> Op {
 
 #[test]
 fn audit_log_records_only_administrative_actions() {
-    let (mut world, mut naive) = (World::new(), Naive::default());
+    let mut world = World::new();
+    let mut naive = Naive::default();
     let missing = Op::DeleteQueue(DeleteQueue { name: "none".into(), ..DeleteQueue::default() });
     let commands = vec![
         by("ada", create("jobs")),

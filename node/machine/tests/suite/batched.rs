@@ -54,7 +54,8 @@ pub fn require(key: &str, version: u64) -> Require {
 pub fn step(seq: u64, got: Got) -> Transact {
     let lease =
         SettleLease { queue: "jobs".into(), range: range(got, 1, Outcome::Ack), ..SettleLease::default() };
-    let (settle, publish) = (vec![lease], vec![to("next", [String::new()])]);
+    let settle = vec![lease];
+    let publish = vec![to("next", [String::new()])];
     Transact { producer: 1, epoch: 1, seq, settle, publish, ..Transact::default() }
 }
 
@@ -139,7 +140,8 @@ fn command() -> impl Strategy<Value = Op> {
     );
     let transact = (20u64..70, parts).prop_map(|(seq, (required, leases, publish, put))| {
         let lease = |range| SettleLease { queue: "jobs".into(), range, ..SettleLease::default() };
-        let (require, settle) = (required.into_iter().collect(), leases.into_iter().map(lease).collect());
+        let require = required.into_iter().collect();
+        let settle = leases.into_iter().map(lease).collect();
         Transact { require, settle, publish, put: put.into_iter().collect(), ..step(seq, leased(1)) }.into()
     });
     let settle =

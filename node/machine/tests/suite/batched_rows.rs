@@ -111,13 +111,15 @@ impl Load {
 
 /// Each step acknowledges, publishes, and writes one of 10,000 keys whose version it requires.
 fn per_transaction(version: u32) -> f64 {
-    let (mut seq, mut versions) = (0, vec![0; KEYS as usize]);
+    let mut seq = 0;
+    let mut versions = vec![0; KEYS as usize];
     Load::new(version, Order::None, |_| String::new()).run(|load, leased| {
-        let (acked_seq, slot) = (seq, |seq: u64| (seq % KEYS) as usize);
+        let acked_seq = seq;
+        let slot = |seq: u64| (seq % KEYS) as usize;
         let steps = (acked_seq + 1..).zip(leased).map(|(seq, got)| {
             let key = format!("order/{}", slot(seq));
-            let (require, put) =
-                (vec![require(&key, versions[slot(seq)])], vec![Put { key, ..Put::default() }]);
+            let require = vec![require(&key, versions[slot(seq)])];
+            let put = vec![Put { key, ..Put::default() }];
             Transact { acked_seq, require, put, ..step(seq, got) }.into()
         });
         for reply in load.entry(&steps.collect::<Vec<_>>()) {
@@ -144,7 +146,8 @@ fn acknowledge(load: &mut Load, leased: Vec<Got>) {
 
 #[test]
 fn transaction_accesses_at_most_6_storage_rows_on_average() {
-    let (before, now) = (per_transaction(1), per_transaction(FORMAT_VERSION));
+    let before = per_transaction(1);
+    let now = per_transaction(FORMAT_VERSION);
     println!("rows per transaction: {now:.3}, in version 1 {before:.1}");
     assert!(now <= 6.0 && before > 20.0, "{now}, {before}");
 }
@@ -152,7 +155,8 @@ fn transaction_accesses_at_most_6_storage_rows_on_average() {
 #[test]
 fn message_whose_key_has_no_backlog_accesses_at_most_5_storage_rows_on_average() {
     let in_turn = |number| format!("key-{}", number % KEYS);
-    let (before, now) = (per_keyed_message(1, in_turn), per_keyed_message(FORMAT_VERSION, in_turn));
+    let before = per_keyed_message(1, in_turn);
+    let now = per_keyed_message(FORMAT_VERSION, in_turn);
     println!("rows per message, keys in turn: {now:.3}, in version 1 {before:.1}");
     assert!(now <= 5.0 && before > 10.0, "{now}, {before}");
 }
@@ -179,7 +183,8 @@ fn per_key_state_migrates_to_paged_storage_while_log_entry_versions_are_mixed() 
 fn message_with_a_random_key_accesses_at_most_5_storage_rows_on_average() {
     let random =
         |number: u64| format!("key-{}", twox_hash::XxHash3_64::oneshot(&number.to_le_bytes()) % KEYS);
-    let (before, now) = (per_keyed_message(1, random), per_keyed_message(FORMAT_VERSION, random));
+    let before = per_keyed_message(1, random);
+    let now = per_keyed_message(FORMAT_VERSION, random);
     println!("rows per message, random keys: {now:.3}, in version 1 {before:.1}");
     assert!(now <= 5.0 && before > 10.0, "{now}, {before}");
 }

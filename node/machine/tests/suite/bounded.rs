@@ -45,7 +45,8 @@ fn create(world: &mut World, settings: Settings, queue: QueueSettings) {
 
 fn subscribe(world: &mut World, name: &str, settings: Settings) {
     let start = Start { kind: StartKind::Latest.into(), at: 0 };
-    let (queue, name) = ("jobs".into(), name.into());
+    let queue = "jobs".into();
+    let name = name.into();
     let command = CreateSub { queue, name, settings, start, ..CreateSub::default() };
     world.one(Op::CreateSub(command)).expect("the name is free");
 }
@@ -230,8 +231,10 @@ fn each_publish_in_a_transaction_reports_dropped_messages() {
     let producer = world.open("p");
     let (lengths, messages) = Publish::pack(&[prost::Message::encode_to_vec(&message(0))]);
     let one = PublishTo { queue: "jobs".into(), lengths, messages, attributes: attributes(&message(0)) };
-    let (publish, seq) = (vec![one.clone(), one], 1);
-    let (producer, epoch) = (producer.producer, producer.epoch);
+    let publish = vec![one.clone(), one];
+    let seq = 1;
+    let epoch = producer.epoch;
+    let producer = producer.producer;
     let command = Transact { producer, epoch, seq, publish, ..Transact::default() };
     world.rows_max = Some(36);
     world.one(Op::Transact(command)).expect("the oldest make room");

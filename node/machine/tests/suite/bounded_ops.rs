@@ -76,7 +76,8 @@ fn world(leased: u32, trace_bytes: u64) -> World {
     world.one(Op::CreateQueue(create)).expect("the name is free");
     for number in 1..SUBS {
         let start = Start { kind: StartKind::Earliest.into(), at: 0 };
-        let (queue, name) = ("jobs".into(), format!("sub-{number}"));
+        let queue = "jobs".into();
+        let name = format!("sub-{number}");
         let command = CreateSub { queue, name, settings: settings(), start, ..CreateSub::default() };
         world.one(Op::CreateSub(command)).expect("the name is free");
     }
@@ -124,10 +125,12 @@ fn everything_at_once(world: &World) -> Op {
 
 /// Each verb with what it does to a world of its own.
 fn cases(world: &World) -> Vec<(&'static str, Op)> {
-    let (name, queue) = (|| "jobs".to_owned(), || "jobs".to_owned());
+    let name = || "jobs".to_owned();
+    let queue = || "jobs".to_owned();
     let earliest = || Start { kind: StartKind::Earliest.into(), at: 0 };
     let settle = |outcome| {
-        let (ranges, reasons) = (ranges(world, outcome), vec!["no luck".into()]);
+        let ranges = ranges(world, outcome);
+        let reasons = vec!["no luck".into()];
         Op::Settle(Settle { consumer: 1, ranges, reasons })
     };
     let unpark = |action: Action| {
@@ -182,7 +185,8 @@ fn apply_all(trace_bytes: u64, clock: Clock, mut each: impl FnMut(&str, u64, Opt
     let held = world(4096, trace_bytes);
     let mut parked = world(4096, trace_bytes);
     for _ in 0..2 {
-        let (consumer, ranges) = (1, ranges(&parked, Outcome::Park));
+        let consumer = 1;
+        let ranges = ranges(&parked, Outcome::Park);
         let _ = parked.one(Op::Settle(Settle { consumer, ranges, ..Settle::default() }));
     }
     for (name, op) in cases(&held) {
@@ -210,7 +214,8 @@ const TRACES: [u64; 2] = [0, 64 * 1024];
 #[test]
 #[ignore = "full tier: slow; `bounded` and `bounded_wide` guard P12 in CI"]
 fn every_operation_stays_within_the_row_access_limit_per_log_entry() {
-    let (mut most, mut op) = (0, String::new());
+    let mut most = 0;
+    let mut op = String::new();
     apply_all(TRACES[1], untimed, |name, rows, _| {
         if name != "a tick after it" {
             op = name.into();
@@ -290,13 +295,17 @@ fn every_operation_has_a_worst_case_test_or_touches_few_rows() {
 #[ignore = "a measurement, of a release build"]
 fn how_long_a_row_access_takes() {
     for trace_bytes in TRACES {
-        let (mut rows_all, mut time_all, mut longest) = (0, Duration::ZERO, Duration::ZERO);
+        let mut rows_all = 0;
+        let mut time_all = Duration::ZERO;
+        let mut longest = Duration::ZERO;
         apply_all(trace_bytes, crate::common::on_disk::time, |name, rows, time| {
             let Some(time) = time else { return };
             if name != "a tick after it" || time.as_millis() >= 12 {
                 println!("{name}: {rows} rows in {time:?}");
             }
-            (rows_all, time_all, longest) = (rows_all + rows, time_all + time, longest.max(time));
+            rows_all = rows_all + rows;
+            time_all = time_all + time;
+            longest = longest.max(time);
         });
         let each = time_all.as_nanos() / u128::from(rows_all.max(1));
         println!("with {trace_bytes} bytes of trace: {each} ns a row, the longest entry {longest:?}");

@@ -107,7 +107,8 @@ fn new_world(settings: Settings, of_queue: QueueSettings) -> World {
 fn add_subs(world: &mut World, settings: Settings) {
     for number in 1..SUBSCRIPTIONS_MAX {
         let start = Start { kind: StartKind::Earliest.into(), at: 0 };
-        let (queue, name) = (queue(), format!("sub-{number}"));
+        let queue = queue();
+        let name = format!("sub-{number}");
         let command = CreateSub { queue, name, settings, start, ..CreateSub::default() };
         world.one(Op::CreateSub(command)).expect("the name is free");
     }

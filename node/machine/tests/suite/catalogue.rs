@@ -43,7 +43,8 @@ fn publish_one(namespace: &str) -> Op {
 /// Each new operation, valid in this order in any state without a catalogue.
 pub fn everything_new() -> Vec<Op> {
     let floor = Floor { position: 3, token: 4, version: 5 };
-    let (quotas, shards) = (Quotas::default(), vec![1]);
+    let quotas = Quotas::default();
+    let shards = vec![1];
     let placement = Placement { name: "lost".into(), revision: 2, quotas, shards, is_closing: false, floor };
     let sync = SyncCatalogue {
         revision: 50,
@@ -106,7 +107,9 @@ fn unsharded_cluster_stores_no_shard_catalogue() {
 
 #[test]
 fn namespace_assigned_to_a_shard_exists_only_in_that_shard() {
-    let (mut first, mut one, mut two) = (owner(), Both::default(), Both::default());
+    let mut first = owner();
+    let mut one = Both::default();
+    let mut two = Both::default();
     first.run(place("shop", 1));
     sync(&first, &mut one, 1);
     sync(&first, &mut two, 2);
@@ -120,7 +123,9 @@ fn namespace_assigned_to_a_shard_exists_only_in_that_shard() {
 
 #[test]
 fn message_positions_continue_when_a_namespace_is_recreated_in_another_shard() {
-    let (mut first, mut one, mut two) = (owner(), Both::default(), Both::default());
+    let mut first = owner();
+    let mut one = Both::default();
+    let mut two = Both::default();
     first.run(put_namespace("shop", 0, Some(Quotas::default())));
     assert_eq!(position(&mut first, "shop"), 1);
     first.run(put_namespace("shop", 1, None));
@@ -168,7 +173,8 @@ fn only_records_of_refused_topics_are_deleted_with_their_namespace() {
 
 #[test]
 fn namespace_deletion_is_cancelled_if_its_shard_concurrently_creates_a_queue() {
-    let (mut first, mut one) = (owner(), Both::default());
+    let mut first = owner();
+    let mut one = Both::default();
     first.run(place("shop", 1));
     sync(&first, &mut one, 1);
     first.run(put_namespace("shop", 1, None));
@@ -182,7 +188,8 @@ fn namespace_deletion_is_cancelled_if_its_shard_concurrently_creates_a_queue() {
 
 #[test]
 fn data_shard_accepts_only_new_metadata_updates_from_the_metadata_shard() {
-    let (mut first, mut one) = (owner(), Both::default());
+    let mut first = owner();
+    let mut one = Both::default();
     first.set_user("ada", true);
     let old = steps(&first, &one, 1).remove(0);
     first.set_user("ben", true);
@@ -196,7 +203,8 @@ fn data_shard_accepts_only_new_metadata_updates_from_the_metadata_shard() {
 
 #[test]
 fn large_cluster_metadata_is_copied_to_a_shard_in_bounded_steps() {
-    let (mut first, mut one) = (owner(), Both::default());
+    let mut first = owner();
+    let mut one = Both::default();
     (0..=SYNC_RECORDS_MAX).for_each(|n| first.set_user(&format!("user-{n}"), true));
     let all = steps(&first, &one, 1);
     assert_eq!(Vec::from_iter(all.iter().map(SyncCatalogue::records)), [SYNC_RECORDS_MAX, 1]);
@@ -208,7 +216,9 @@ fn large_cluster_metadata_is_copied_to_a_shard_in_bounded_steps() {
 
 #[test]
 fn metadata_shard_adopts_newer_metadata_from_a_data_shard_after_data_loss() {
-    let (mut lost, mut survivor, mut one) = (owner(), owner(), Both::default());
+    let mut lost = owner();
+    let mut survivor = owner();
+    let mut one = Both::default();
     lost.set_user("ada", true);
     lost.run(place("shop", 1));
     sync(&lost, &mut one, 1);
@@ -233,9 +243,11 @@ proptest! {
 
     #[test]
     fn data_shards_match_the_metadata_shard_after_random_changes_are_synced(changes in prop::collection::vec((0..9u8, 0..3usize), 0..60)) {
-        let (mut first, mut shards) = (owner(), [Both::default(), Both::default()]);
+        let mut first = owner();
+        let mut shards = [Both::default(), Both::default()];
         for (kind, nth) in changes {
-            let (name, shard) = (["a", "b", "c"][nth], nth % 2);
+            let name = ["a", "b", "c"][nth];
+            let shard = nth % 2;
             let placement = read::placement(&first.store, name).unwrap();
             let revision = placement.as_ref().map_or(0, |it| it.revision);
             let admin = first.naive.users.values().next().map(|known| known.user.grants.clone());

@@ -36,7 +36,8 @@ fn applying_a_log_entry_to_corrupt_snapshots_from_the_fuzz_corpus_does_not_panic
     let inputs = inputs("snapshot");
     assert!(inputs.len() > 1);
     for input in inputs {
-        let (mut rest, mut rows) = (&input[..], Vec::new());
+        let mut rest = &input[..];
+        let mut rows = Vec::new();
         let mut part = || {
             let (length, after) = rest.split_first()?;
             let (part, after) = after.split_at_checked((*length).into())?;

@@ -73,7 +73,8 @@ pub fn everything_new() -> Vec<Op> {
     };
     let ring =
         QueueSettings { max_length: 1, on_full: OnFull::DropOldest.into(), ..QueueSettings::default() };
-    let (kind, alternate) = (ExchangeKind::Headers.into(), "amq.fanout".into());
+    let kind = ExchangeKind::Headers.into();
+    let alternate = "amq.fanout".into();
     let headers = vec![HeaderRule { name: "tier".into(), value: Some("gold".into()) }];
     let attach = |queue: &str, role: Role| {
         Op::Attach(Attach {
@@ -147,7 +148,8 @@ fn after_deaths(deaths: usize) -> usize {
         Op::DeclareQueue(DeclareQueue { create, options, replace: false })
     };
     let ticks = vec![Op::Tick(Tick::default()); 2 * deaths];
-    let (mut store, mut naive) = (MemoryStore::new(), Naive::default());
+    let mut store = MemoryStore::new();
+    let mut naive = Naive::default();
     for (nth, op) in (1..).zip((0..=deaths).map(declare).chain([via("", ["0"])]).chain(ticks)) {
         let batch = Batch { format_version: 5, time_ms: 10 * nth, commands: vec![op.into()] };
         lockstep(&mut store, &mut naive, &batch).expect("it is valid");
@@ -192,7 +194,8 @@ fn operations_on_an_exchange_with_many_bindings_touch_a_bounded_number_of_rows()
 
 #[test]
 fn exchanges_and_bindings_count_against_the_byte_quota() {
-    let (mut world, quotas) = (World::new(), Some(Quotas { bytes: 1000, ..Quotas::default() }));
+    let mut world = World::new();
+    let quotas = Some(Quotas { bytes: 1000, ..Quotas::default() });
     let quota = Op::PutNamespace(PutNamespace { name: "default".into(), revision: 1, quotas });
     world.entry(vec![quota, Op::CreateQueue(queue("a")), exchange("x", Exchange::default())]);
     let replies = world.entry((0..10).map(|key| bind("x", "a", &key.to_string())).collect());

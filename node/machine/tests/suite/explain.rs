@@ -72,11 +72,13 @@ fn explain_command_reports_why_an_unordered_queue_is_not_delivering() {
 #[test]
 fn explain_command_names_the_active_consumer_of_a_totally_ordered_queue() {
     let mut world = world(Order::Total, 0, OnExhausted::Unspecified);
-    let (one, _two) = (named(&mut world, 1, 2), named(&mut world, 2, 2));
+    let one = named(&mut world, 1, 2);
+    let _two = named(&mut world, 2, 2);
     world.publish(&["a", "b", "c"]);
     let consumer = || "worker-1".to_owned();
     assert_eq!(explained(&world)[0], Obstacle::Active { consumer: consumer(), messages: 2 });
-    let (consumer_id, generation) = (one.consumer, one.generation);
+    let consumer_id = one.consumer;
+    let generation = one.generation;
     let away = Credit { consumer: consumer_id, generation, credit: 0, away: Away::Lost.into() };
     world.one(Op::Credit(away)).expect("it is there");
     assert_eq!(explained(&world)[0], Obstacle::Away { consumer: consumer(), messages: 2 });

@@ -71,7 +71,8 @@ fn length(world: &World, queue: &str) -> u64 {
 
 #[test]
 fn largest_message_body_at_maximum_fan_out_reaches_every_queue_and_is_stored_once() {
-    let (world, body) = (&mut world(FAN_OUT_MAX), "x".repeat(BODY_BYTES_MAX));
+    let world = &mut world(FAN_OUT_MAX);
+    let body = "x".repeat(BODY_BYTES_MAX);
     let refused = world.entry(bound("one more").into()).pop();
     assert!(matches!(refused, Some(Err(Refusal::LimitReached { limit: FAN_OUT_MAX, .. }))), "{refused:?}");
     let quotas = Some(Quotas { bytes: 20 << 20, ..Quotas::default() });
@@ -113,7 +114,8 @@ fn queue_rejects_publishes_while_messages_from_an_earlier_fan_out_are_pending() 
 
 #[test]
 fn body_shared_by_several_queues_is_freed_when_the_last_of_them_is_deleted() {
-    let (mut both, body) = (Both::with(["a", "b"].into_iter().flat_map(bound)), "x".repeat(100_000));
+    let mut both = Both::with(["a", "b"].into_iter().flat_map(bound));
+    let body = "x".repeat(100_000);
     both.run(send("amq.fanout", &["1", &body, "2"]));
     assert!(read::namespace(&both.store, "default").expect("it exists").bytes < 101_000);
     both.run(delete("a"));

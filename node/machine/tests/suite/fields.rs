@@ -13,7 +13,9 @@ fn at(path: &str) -> PathBuf {
 
 /// `Type tag = "1" what: Type`, for every field that prost writes, and the values of its enumerations.
 fn fields(source: &str) -> BTreeSet<String> {
-    let (mut of, mut attribute, mut found) = (String::new(), None::<String>, BTreeSet::new());
+    let mut of = String::new();
+    let mut attribute = None::<String>;
+    let mut found = BTreeSet::new();
     for line in source.lines().map(str::trim).filter(|line| !line.starts_with("//")) {
         let declared = line.strip_suffix(" {").and_then(|line| {
             ["pub struct ", "pub enum ", "pub(crate) struct "]
@@ -21,7 +23,8 @@ fn fields(source: &str) -> BTreeSet<String> {
                 .find_map(|start| line.strip_prefix(start))
         });
         if let Some(name) = declared {
-            (of, attribute) = (name.to_owned(), None); // what stands above a type is of no field
+            of = name.to_owned();
+            attribute = None; // what stands above a type is of no field
         } else if line.starts_with("#[prost(") || attribute.as_ref().is_some_and(|text| !text.ends_with(")]"))
         {
             let text = attribute.take().unwrap_or_default() + line;

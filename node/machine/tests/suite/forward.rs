@@ -237,7 +237,9 @@ fn format_5_drops_and_counts_forwarded_messages_beyond_the_backlog_limit() {
     let queue = QueueSettings { max_length: 4000, on_full: OnFull::DropOldest.into(), ..Default::default() };
     let mut world = world(queue, QueueSettings::default());
     // An entry has hardly any room for copies, and drops as much as it publishes all the same.
-    (world.unchecked, world.rows_max, world.version) = (true, Some(300), Some(5));
+    world.unchecked = true;
+    world.rows_max = Some(300);
+    world.version = Some(5);
     for _ in 0..28 {
         world.publish(&["x"; 4000]);
     }

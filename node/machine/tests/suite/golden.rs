@@ -44,12 +44,14 @@ fn create(name: &str, order: Order) -> Op {
     let order = order.into();
     let settings =
         Settings { order, lease_ms: 1000, backoff_first_ms: 0, backoff_last_ms: 0, ..Settings::default() };
-    let (namespace, name) = ("default".into(), name.into());
+    let namespace = "default".into();
+    let name = name.into();
     Op::CreateQueue(CreateQueue { namespace, name, settings, ..CreateQueue::default() })
 }
 
 fn open(session: &str) -> Op {
-    let (namespace, session) = ("default".into(), session.into());
+    let namespace = "default".into();
+    let session = session.into();
     Op::OpenProducer(OpenProducer { namespace, session, ttl_ms: 60_000, holder: holder(5), resume: 0 })
 }
 
@@ -158,7 +160,8 @@ fn namespaces() -> Vec<Op> {
     };
     let put =
         |name: &str, revision, quotas| Op::PutNamespace(PutNamespace { name: name.into(), revision, quotas });
-    let (namespace, name) = ("bank".to_owned(), "jobs".to_owned());
+    let namespace = "bank".to_owned();
+    let name = "jobs".to_owned();
     vec![
         put("shop", 0, Some(quotas)),
         put("bank", 0, Some(Quotas::default())),
@@ -298,7 +301,8 @@ fn model_changed() -> Vec<Op> {
 
 /// A transaction that takes out what it has parked, and would cancel a delayed message.
 fn taken() -> Op {
-    let (queue, subscription) = (|| "strict".to_owned(), "default".to_owned());
+    let queue = || "strict".to_owned();
+    let subscription = "default".to_owned();
     let parked = range(Got { consumer: 2, position: 2, token: 2, attempt: 1 }, 1, Outcome::Park);
     let cancel = Cancel { queue: queue(), position: 2, if_delayed: true, ..Cancel::default() };
     let take_parked = TakeParked { queue: queue(), subscription: subscription.clone(), position: 2 };
@@ -313,7 +317,8 @@ fn taken() -> Op {
 /// A transaction with everything else that there can be in one.
 fn transacted() -> Op {
     let requires = |condition| Require { condition: Some(condition) };
-    let (queue, subscription) = ("strict".to_owned(), "default".to_owned());
+    let queue = "strict".to_owned();
+    let subscription = "default".to_owned();
     let held = LeaseRange {
         queue: queue.clone(),
         subscription: subscription.clone(),

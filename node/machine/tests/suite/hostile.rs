@@ -241,7 +241,8 @@ fn refused() -> Vec<Op> {
         })
     };
     let open = |session: String, ttl_ms| {
-        let (holder, resume) = (holder(1), 0);
+        let holder = holder(1);
+        let resume = 0;
         Op::OpenProducer(OpenProducer { namespace: namespace(), session, ttl_ms, holder, resume })
     };
     let good = || publish("jobs", (1, 1), 13, &["x"]);

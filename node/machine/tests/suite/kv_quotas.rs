@@ -34,7 +34,8 @@ fn existing_kv_keys_stay_writable_when_the_quota_is_lowered_below_usage() {
 
 #[test]
 fn large_kv_key_quota_raises_both_the_key_limit_and_the_byte_limit() {
-    let (usual, large) = (Quotas::default(), Quotas { keys: 100_000_000, ..Quotas::default() });
+    let usual = Quotas::default();
+    let large = Quotas { keys: 100_000_000, ..Quotas::default() };
     assert_eq!((usual.keys_max(), usual.kv_bytes_max()), (KV_KEYS_MAX, KV_BYTES_MAX));
     assert!(large.keys_max() == 100_000_000 && large.kv_bytes_max() > 90 * KV_BYTES_MAX);
     assert!(usual.idempotency_keys_max() >= 1000 * 24 * 60 * 60);

@@ -14,7 +14,8 @@ fn put(name: &str, revision: u64, quotas: Option<Quotas>) -> Op {
 }
 
 fn create(namespace: &str, name: &str) -> Op {
-    let (namespace, name) = (namespace.into(), name.into());
+    let namespace = namespace.into();
+    let name = name.into();
     Op::CreateQueue(CreateQueue { namespace, name, ..CreateQueue::default() })
 }
 
@@ -64,7 +65,9 @@ fn quota_is_enforced_exactly() {
     world.one(create("shop", "more")).expect("two");
     assert_eq!(world.one(create("shop", "third")), reached("queues", 2));
     let subscribe = |name: &str| {
-        let (namespace, queue, name) = ("shop".into(), "jobs".into(), name.into());
+        let namespace = "shop".into();
+        let queue = "jobs".into();
+        let name = name.into();
         Op::CreateSub(CreateSub { namespace, queue, name, ..CreateSub::default() })
     };
     world.one(subscribe("a")).expect("three");
@@ -101,7 +104,8 @@ fn deleted_namespace_leaves_only_a_tombstone() {
     world.one(write("shop", 1)).expect("written");
     let in_use = Err(Refusal::NamespaceInUse { queues: 1, keys: 1 });
     assert_eq!(world.one(put("shop", 1, None)), in_use);
-    let (namespace, session) = ("shop".to_owned(), "p".to_owned());
+    let namespace = "shop".to_owned();
+    let session = "p".to_owned();
     let holder = crate::common::holder(1);
     world
         .one(Op::OpenProducer(OpenProducer { namespace, session, holder, ttl_ms: 2000, resume: 0 }))

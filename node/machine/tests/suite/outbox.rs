@@ -139,7 +139,8 @@ fn dead_letters_for_a_deleted_queue_arrive_once_it_is_recreated() {
 fn unused_queue_is_not_deleted_while_it_has_pending_dead_letters() {
     for (auto_delete, expires_ms) in [(true, 0), (false, 100)] {
         let Op::DeclareQueue(mut jobs) = declare("jobs", "late", &[]) else { unreachable!() };
-        (jobs.options.auto_delete, jobs.options.expires_ms) = (auto_delete, expires_ms);
+        jobs.options.auto_delete = auto_delete;
+        jobs.options.expires_ms = expires_ms;
         let mut both = Both::with([target("dead", 9), Op::DeclareQueue(jobs)]);
         both.publish("abc");
         both.run(Op::Attach(Attach {
@@ -164,7 +165,8 @@ fn unused_queue_is_not_deleted_while_it_has_pending_dead_letters() {
 
 #[test]
 fn dead_letters_wait_for_a_missing_exchange_and_binding() {
-    let (strategy, policy) = ("x-dead-letter-strategy", "amqp.policy.x-dead-letter-strategy");
+    let strategy = "x-dead-letter-strategy";
+    let policy = "amqp.policy.x-dead-letter-strategy";
     for labels in [&[][..], &[AMQP, (strategy, "at-least-once")], &[AMQP, (policy, "at-least-once")]] {
         let mut both = Both::with([target("dead", 9), declare("jobs", "late", labels)]);
         both.publish("ab");

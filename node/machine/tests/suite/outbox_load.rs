@@ -112,7 +112,8 @@ fn unroutable_dead_letters_are_retried_less_often_when_they_have_many_routing_ke
 fn pending_dead_letters_count_against_the_byte_quota_but_can_still_be_forwarded() {
     let quotas = Some(Quotas { bytes: 100_000, ..Quotas::default() });
     let quota = Op::PutNamespace(PutNamespace { name: "default".into(), revision: 1, quotas });
-    let (world, body) = (&mut world(vec![quota, source("jobs", expiring(), "")]), "x".repeat(60_000));
+    let world = &mut world(vec![quota, source("jobs", expiring(), "")]);
+    let body = "x".repeat(60_000);
     world.publish(&[&body]);
     settle(world);
     assert_eq!((world.stat().length, world.stat().pending_copies), (0, 1));

@@ -211,7 +211,8 @@ fn changes_of_a_schedule_are_audited() {
 
 #[test]
 fn a_binding_works_only_while_its_owner_may_consume_from_the_exchange() {
-    let (mut both, allowed) = (Both::new(5), vec![grant(Permission::Consume, "amq.*")]);
+    let mut both = Both::new(5);
+    let allowed = vec![grant(Permission::Consume, "amq.*")];
     both.set(Some(allowed.clone()));
     both.run(Op::CreateQueue(plain("mine"))).expect("a queue");
     both.as_ben(crate::exchanges::bind("amq.topic", "mine", "#"));

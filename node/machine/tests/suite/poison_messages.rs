@@ -54,13 +54,15 @@ fn attached(world: &mut World, name: u8, credit: u32) -> Attached {
 /// Two workers go through the queue. Whoever begins the poisoned message dies, which is noticed by the end of
 /// its session, or of its leases. Returns how many did.
 fn work(world: &mut World, credit: u32, concurrency: usize, by_lease: bool) -> u32 {
-    let (mut deaths, mut steps) = (0, 0);
+    let mut deaths = 0;
+    let mut steps = 0;
     let mut workers = [attached(world, 1, credit), attached(world, 2, credit)];
     while world.stat().length > world.stat().parked {
         steps += 1;
         assert!(steps < 5000, "it does not get on: {:?}", world.stat());
         for at in 0..workers.len() {
-            let (consumer, generation) = (workers[at].consumer, workers[at].generation);
+            let consumer = workers[at].consumer;
+            let generation = workers[at].generation;
             let begun = begun(world, &workers[at], concurrency);
             assert!(begun.iter().all(|got| got.attempt == 1), "nothing failed");
             if !begun.iter().any(|got| got.position == POISON) {
@@ -114,14 +116,16 @@ fn explicitly_retried_message_is_not_parked_as_poison_when_its_consumer_then_cra
     let mut world = world(Order::None, 0);
     for name in 1..=DEATHS_DEFAULT - 1 {
         let worker = attached(&mut world, name as u8, 1);
-        let (consumer, generation) = (worker.consumer, worker.generation);
+        let consumer = worker.consumer;
+        let generation = worker.generation;
         world.one(Op::Detach(Detach { consumer, generation, died: true })).expect("it is known");
     }
     let worker = attached(&mut world, 20, 5);
     let got = world.got();
     assert_eq!(crate::common::positions(&got), [1], "it goes out alone");
     world.settle_one(got[0], Outcome::Retry);
-    let (consumer, generation) = (worker.consumer, worker.generation);
+    let consumer = worker.consumer;
+    let generation = worker.generation;
     world.one(Op::Detach(Detach { consumer, generation, died: true })).expect("it is known");
     assert_eq!(world.stat().parked, 0, "a failure is no death");
 }

@@ -65,7 +65,8 @@ fn rows_of_a_deleted_queue_are_removed_in_bounded_steps() {
     world.after(LEASE_MS * 10);
     world.delete("jobs").expect("it is there");
     world.rows_max = Some(2048);
-    let (mut ticks, mut progress) = (0, Vec::new());
+    let mut ticks = 0;
+    let mut progress = Vec::new();
     while world.last.as_ref().unwrap().next_deadline_ms.is_some() {
         world.tick();
         assert_eq!(world.lost(), [], "leases of a deleted queue do not expire, they are gone");
@@ -107,7 +108,8 @@ fn many_expired_leases_are_processed_in_bounded_steps() {
     }
     world.rows_max = Some(1000);
     world.after(LEASE_MS);
-    let (mut lost, mut ticks) = (Vec::new(), 0);
+    let mut lost = Vec::new();
+    let mut ticks = 0;
     while lost.len() < MESSAGES {
         world.tick();
         assert!(world.rows() < 1300, "{} rows", world.rows());

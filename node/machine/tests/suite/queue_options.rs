@@ -8,8 +8,8 @@ use quorate_machine::reply::{Attached, Refusal, Reply};
 use crate::common::{World, holder, positions, publish};
 
 fn world(queue: QueueSettings, options: QueueOptions) -> World {
-    let (mut world, create) =
-        (World::new(), CreateQueue { name: "jobs".into(), queue, ..CreateQueue::default() });
+    let mut world = World::new();
+    let create = CreateQueue { name: "jobs".into(), queue, ..CreateQueue::default() };
     world.one(Op::DeclareQueue(DeclareQueue { create, options, replace: false })).expect("the name is free");
     world
 }
@@ -97,7 +97,8 @@ fn queue_byte_limit_counts_only_message_bodies() {
 fn single_active_consumer_gets_all_deliveries_until_it_disconnects() {
     let world =
         &mut world(QueueSettings::default(), QueueOptions { single_active: true, ..QueueOptions::default() });
-    let (first, second) = (world.attach(1, 3), world.attach(2, 9));
+    let first = world.attach(1, 3);
+    let second = world.attach(2, 9);
     world.publish(&["x"; 4]);
     let got = world.got();
     assert!(got.len() == 3 && got.iter().all(|one| one.consumer == first.consumer));

@@ -73,7 +73,8 @@ fn rows_of(world: &World, table: Table) -> usize {
 
 /// Goes on until nothing is due, in several entries that each let something go. Returns how many those were.
 fn let_go(world: &mut World) -> u64 {
-    let (mut ticks, mut last) = (0, first(world));
+    let mut ticks = 0;
+    let mut last = first(world);
     while is_due(world) {
         world.tick();
         assert!(world.rows() < ROWS + ROWS / 2, "{} rows", world.rows());
@@ -215,7 +216,9 @@ fn paged_read_makes_progress_through_messages_superseded_by_key_compaction() {
     for _ in 0..4 {
         publish_keys(&mut world, &vec!["k".to_owned(); PUBLISH_MESSAGES_MAX]).expect("all have keys");
     }
-    let (mut at, mut pages, mut found) = (1, 0, Vec::new());
+    let mut at = 1;
+    let mut pages = 0;
+    let mut found = Vec::new();
     while at <= 4 * PUBLISH_MESSAGES_MAX as u64 {
         let page = page(&world, at);
         assert!(page.next > at && page.missing.is_empty());
@@ -239,7 +242,8 @@ fn deleting_a_queue_cancels_its_retention_timer() {
 /// A subscription that has a long way to go, beside `default`, which has none.
 fn looking(world: &mut World, rows_max: u64) {
     world.rows_max = Some(rows_max);
-    let (queue, name) = ("jobs".into(), "late".into());
+    let queue = "jobs".into();
+    let name = "late".into();
     let start = Start { kind: StartKind::Earliest.into(), at: 0 };
     world
         .one(Op::CreateSub(CreateSub { queue, name, start, ..CreateSub::default() }))

@@ -120,7 +120,8 @@ fn lease_extension_changes_only_the_deadline() {
 #[test]
 fn waiting_consumers_take_turns() {
     let mut world = World::with_queue(Order::None);
-    let (first, second) = (world.attach(1, 10).consumer, world.attach(2, 10).consumer);
+    let first = world.attach(1, 10).consumer;
+    let second = world.attach(2, 10).consumer;
     let mut turns = Vec::new();
     for _ in 0..4 {
         world.publish(&["a"]);

@@ -146,11 +146,13 @@ fn take(world: &mut World, subscription: &str, name: u8) -> Got {
 fn recreated_subscription_does_not_reuse_lease_tokens() {
     let mut world = World::with_queue(Order::None);
     let make = |world: &mut World, name: &str| {
-        let (queue, name) = ("jobs".into(), name.into());
+        let queue = "jobs".into();
+        let name = name.into();
         world.one(Op::CreateSub(CreateSub { queue, name, ..CreateSub::default() })).expect("it is free");
     };
     let drop = |world: &mut World, name: &str| {
-        let (queue, name) = ("jobs".into(), name.into());
+        let queue = "jobs".into();
+        let name = name.into();
         world.one(Op::DeleteSub(DeleteSub { queue, name, ..DeleteSub::default() })).expect("it is there");
     };
     make(&mut world, "w");

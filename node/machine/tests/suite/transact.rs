@@ -99,7 +99,8 @@ fn resent_transaction_is_applied_once() {
 fn refused(got: &[Got]) -> Vec<(&'static str, Transact)> {
     let good = || step(got);
     let with = |condition| Transact { require: require(condition), ..good() };
-    let (queue, subscription) = ("jobs".to_owned(), String::new());
+    let queue = "jobs".to_owned();
+    let subscription = String::new();
     let stale = LeaseRange {
         queue: queue.clone(),
         subscription: subscription.clone(),

@@ -29,7 +29,9 @@ impl Connection {
         let transfer = shared.under_way.begin(last.map_or(0, |last| last.index));
         let route = shared.me.route(self.target);
         // It holds what it needs of the log: where room is short, nobody can wait for that.
-        let (log, state, stall) = (shared.log.clone(), shared.state.clone(), shared.snapshot_stall);
+        let log = shared.log.clone();
+        let state = shared.state.clone();
+        let stall = shared.snapshot_stall;
         let progress = Progress::with(move || match log.room().is_short() || state.room().is_short() {
             true => stall.min(LOW_SPACE_STALL),
             false => stall,

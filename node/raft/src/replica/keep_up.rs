@@ -90,7 +90,8 @@ impl Replica {
     }
 
     async fn scrub(&self, upkeep: Upkeep, bytes_per_second: u64) -> Result<u64, Error> {
-        let (mut scrub, mut throttle) = (Scrub::default(), Throttle::new(bytes_per_second));
+        let mut scrub = Scrub::default();
+        let mut throttle = Throttle::new(bytes_per_second);
         while !scrub.is_done() {
             let before = scrub.bytes;
             scrub = self.0.state.scrub(scrub).await?;

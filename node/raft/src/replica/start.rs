@@ -38,7 +38,8 @@ impl Replica {
         let machine = StateMachine::new(state.clone(), applied, gate.clone());
         let checkpoints = machine.checkpoints();
         let under_way = Arc::new(InflightSnapshots::default());
-        let (reports, resets) = (Arc::<Reports>::default(), Arc::<Resets>::default());
+        let reports = Arc::<Reports>::default();
+        let resets = Arc::<Resets>::default();
         let network = Arc::new(Network {
             me: me.clone(),
             shard: me.shard,
@@ -72,7 +73,8 @@ impl Replica {
         let _ = network.members.set(raft.server_metrics()); // nobody else does
         let (told, leadership) = watch::channel(Leadership::default());
         let heard = Arc::<Heard>::default();
-        let (end, meters) = (gate.end().clone(), network.meters.clone());
+        let end = gate.end().clone();
+        let meters = network.meters.clone();
         let watcher = leadership::watch(raft.clone(), me.node_id, heard.leader(), told, end, meters);
         let health = Health::new(log.clone(), state.clone(), settings.silent_after());
         let replica = Self(Arc::new(Inner {

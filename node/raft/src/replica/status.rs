@@ -51,7 +51,8 @@ impl Replica {
             let numbers_from = quorate_machine::read::numbers_from(&reader).map_err(failed)?;
             (reader.applied().last.map_or(0, |id| id.index), digest, losses, numbers_from)
         };
-        let (report, state_bytes) = (self.0.health.report(), self.0.state.file_bytes());
+        let report = self.0.health.report();
+        let state_bytes = self.0.state.file_bytes();
         let role = match metrics.state {
             ServerState::Leader if self.0.leadership.borrow().mine => "leader",
             ServerState::Leader | ServerState::Follower => "follower",
@@ -151,7 +152,8 @@ impl Replica {
 
     pub(crate) fn refuse(&self, why: Option<Shortage>) {
         self.0.refusal.send_if_modified(|before| {
-            let (was, is) = (before.is_some(), why.is_some());
+            let was = before.is_some();
+            let is = why.is_some();
             if was != is {
                 let why =
                     why.as_ref().map_or_else(|| "disk space is available again".into(), ToString::to_string);
@@ -164,7 +166,8 @@ impl Replica {
     /// Where a member serves its peers.
     pub(crate) fn peer_addr_of(&self, id: Option<u64>) -> Option<String> {
         let membership = self.0.raft.metrics().borrow_watched().membership_config.clone();
-        let (id, mut peer) = (id?, membership.membership().get_node(&id?)?.clone());
+        let id = id?;
+        let mut peer = membership.membership().get_node(&id)?.clone();
         self.addresses().correct(id, &mut peer);
         Some(peer.peer_addr)
     }

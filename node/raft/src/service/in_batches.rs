@@ -59,7 +59,8 @@ mod tests {
 
     /// Whether Raft hears of the commit that comes with these entries.
     fn hears(batches: &mut InBatches, entries: Vec<Entry>, committed: u64) -> bool {
-        let (vote, leader_commit) = (Vote::new_committed(1, 1), Some(id(committed)));
+        let vote = Vote::new_committed(1, 1);
+        let leader_commit = Some(id(committed));
         let request = AppendEntriesRequest { vote, prev_log_id: None, leader_commit, entries };
         batches.pass(request).leader_commit.is_some()
     }

@@ -41,7 +41,10 @@ impl PeerApi {
         // taken stays with the leader, or on its way here.
         let rest = requests
             .then(move |request| {
-                let (log, gate, taken, pause) = (log.clone(), gate.clone(), taken.clone(), pause.clone());
+                let log = log.clone();
+                let gate = gate.clone();
+                let taken = taken.clone();
+                let pause = pause.clone();
                 async move {
                     let request = request?;
                     let bytes = request.encoded_len();

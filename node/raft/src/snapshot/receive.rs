@@ -201,7 +201,8 @@ mod tests {
     /// ends at X. S5 has Y, whose term is higher and whose index is the same, and must not say that it has X.
     #[tokio::test]
     async fn snapshot_is_still_needed_if_the_log_has_a_later_term_at_the_snapshot_index() {
-        let (x, y) = (id(2, 7), id(3, 7));
+        let x = id(2, 7);
+        let y = id(3, 7);
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (_log, s5) = log(dir.path(), &vote(4, 1), &[1, 1, 1, 1, 1, 1, 1, y.term]).await;
         assert_eq!(s5.durable(), Some(y));

@@ -106,7 +106,8 @@ fn on_fatal() -> OnFatal {
 }
 
 fn log_options() -> LogOptions {
-    let (reserve_bytes, queue_bytes) = (RESERVE, QUEUE);
+    let reserve_bytes = RESERVE;
+    let queue_bytes = QUEUE;
     LogOptions { reserve_bytes, queue_bytes, on_fatal: on_fatal(), ..LogOptions::default() }
 }
 
@@ -127,10 +128,12 @@ pub struct Node {
 
 impl Node {
     async fn start(id: u64, settings: Settings) -> (Self, Peer) {
-        let (disk, dir) = (Arc::<Disk>::default(), TempDir::new().expect("a directory"));
+        let disk = Arc::<Disk>::default();
+        let dir = TempDir::new().expect("a directory");
         disk.has(ROOMY);
         let data = DataDir::open(dir.path()).expect("a new data directory");
-        let (name, incarnation) = (format!("n{id}"), [id as u8; 16]);
+        let name = format!("n{id}");
+        let incarnation = [id as u8; 16];
         let identity = Identity {
             format_version: FORMAT,
             cluster_id: [9; 16],
@@ -238,7 +241,8 @@ impl Node {
 
 /// The members, formed and with a leader.
 pub async fn cluster(settings: Settings) -> Vec<Node> {
-    let (mut nodes, mut peers) = (Vec::new(), BTreeMap::new());
+    let mut nodes = Vec::new();
+    let mut peers = BTreeMap::new();
     for id in 1..=3 {
         let (node, peer) = Node::start(id, settings.clone()).await;
         nodes.push(node);

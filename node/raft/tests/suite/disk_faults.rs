@@ -84,7 +84,8 @@ async fn follower_with_a_hung_disk_does_not_block_log_purging() {
     let slow = (lead + 1) % 3;
     nodes[slow].disk.hang(true);
     let began = Instant::now();
-    let (mut most, mut written) = (0, 0);
+    let mut most = 0;
+    let mut written = 0;
     while written < 24 * BOUND || began.elapsed() < Duration::from_secs(4) {
         assert!(began.elapsed() < Duration::from_secs(60), "too slow to tell: {written}");
         // The others are a majority; on a machine that is busy a heartbeat may be late.
@@ -152,7 +153,8 @@ async fn nearly_full_follower_skips_entries_and_catches_up_by_snapshot() {
     let nodes = cluster(quorate_raft::Settings { retention_interval: every, ..settings() }).await;
     let lead = leader(&nodes).await;
     let full = (lead + 1) % 3;
-    let (full, lead) = (&nodes[full], &nodes[lead]);
+    let full = &nodes[full];
+    let lead = &nodes[lead];
     full.disk.has(RESERVE / 4);
     // Right after the election a follower may have none yet.
     let last = |node: &Node| node.replica.log().last().map_or(0, |id| id.index);
@@ -175,7 +177,9 @@ async fn nearly_full_follower_skips_entries_and_catches_up_by_snapshot() {
 async fn nearly_full_follower_also_gets_a_snapshot_from_a_new_leader() {
     let nodes = cluster(settings()).await;
     let old = leader(&nodes).await;
-    let (full, new, old) = (&nodes[(old + 1) % 3], &nodes[(old + 2) % 3], &nodes[old]);
+    let full = &nodes[(old + 1) % 3];
+    let new = &nodes[(old + 2) % 3];
+    let old = &nodes[old];
     full.disk.has(RESERVE / 4);
     let purged = || full.replica.log().purged().map_or(0, |id| id.index);
     let began = Instant::now();

@@ -50,7 +50,8 @@ impl StoreBuilder<Types, LogStore, Witnessed, Guard> for OnDisk {
         data.create(identity).expect("an identity");
         let runner: Arc<dyn DiskRunner> = Arc::new(Threads);
         let log = Log::open(&data, LogOptions::default(), &runner).expect("a log");
-        let (shard, witness) = (log.shard(0).expect("a shard"), log.shard(1).expect("a second shard"));
+        let shard = log.shard(0).expect("a shard");
+        let witness = log.shard(1).expect("a second shard");
         let state = State::open(&data, &witness, StateOptions::default(), &runner).expect("a state");
         #[expect(clippy::disallowed_methods, reason = "nobody reads it")]
         let (applied, _) = mpsc::unbounded_channel();

@@ -19,7 +19,8 @@ const VERSION_TIMEOUT: Duration = Duration::from_millis(1500);
 impl Directory {
     /// Returns when the nodes that are up have what `first` has applied, or after a short time.
     pub async fn await_spread(&self, first: &Shard) {
-        let (revision, mut heard) = (self.catalogue_with(first).revision, self.heard());
+        let revision = self.catalogue_with(first).revision;
+        let mut heard = self.heard();
         let has_spread = |all: &BTreeMap<String, Heard>| {
             all.values().all(|one| one.report.revision >= revision || !one.is_up())
         };

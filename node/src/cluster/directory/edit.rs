@@ -25,7 +25,8 @@ impl Directory {
         &self,
         change: impl FnOnce(&mut Layout) -> Result<T, CatalogueError>,
     ) -> Result<T, CatalogueError> {
-        let (first, _editing) = (self.first().await?, self.0.editing.lock().await);
+        let first = self.first().await?;
+        let _editing = self.0.editing.lock().await;
         let ((progress, before), _) =
             first.read(|state| (read::catalogue_progress(state), read::layout(state))).await?;
         if progress?.is_recovering {
@@ -65,8 +66,8 @@ impl Directory {
         {
             return Err(CatalogueError::Busy("the newest catalogue could not be fetched".into()));
         }
-        let (catalogue, progress) =
-            (self.refresh(), first.read(|state| read::catalogue_progress(state)).await?.0?);
+        let catalogue = self.refresh();
+        let progress = first.read(|state| read::catalogue_progress(state)).await?.0?;
         if !progress.is_recovering {
             return Ok(());
         }
@@ -91,7 +92,8 @@ impl Directory {
 
     /// The layout with the members of shard 0 as they are now, and with what nodes have reported.
     pub(in crate::cluster) fn described(&self, first: &Shard, mut layout: Layout) -> Layout {
-        (layout.cluster_id, layout.version) = (self.cluster_id(), first.replica.active_version());
+        layout.cluster_id = self.cluster_id();
+        layout.version = first.replica.active_version();
         if layout.version >= JOINS {
             layout.numbers_from = read::numbers_from(&first.state().read()).unwrap_or(layout.numbers_from);
         }

@@ -89,7 +89,8 @@ impl Directory {
 
     /// Asks the other nodes that hold the shard.
     pub async fn ask_hosts(&self, id: ShardId) -> Option<Host> {
-        let (catalogue, me) = (self.catalogue(), self.me().ok()?);
+        let catalogue = self.catalogue();
+        let me = self.me().ok()?;
         let others: Vec<&NodeEntry> =
             hosts(&catalogue.layout, id).filter(|node| node.name != me.name).collect();
         others.first()?;
@@ -99,7 +100,8 @@ impl Directory {
             return host.clone();
         }
         let ask = |node| self.ask_host(id, node);
-        let (mut asked, mut found) = (others.into_iter().map(ask).collect::<FuturesUnordered<_>>(), None);
+        let mut asked = others.into_iter().map(ask).collect::<FuturesUnordered<_>>();
+        let mut found = None;
         while !found.as_ref().is_some_and(|host: &Host| host.leads)
             && let Some(answer) = asked.next().await
         {
@@ -132,7 +134,8 @@ impl Directory {
 
     /// Peer addresses at which members of a shard may be found.
     pub fn seeds(&self, id: ShardId) -> Vec<String> {
-        let (catalogue, me) = (self.catalogue(), self.me().map(|me| me.name.as_str()).unwrap_or_default());
+        let catalogue = self.catalogue();
+        let me = self.me().map(|me| me.name.as_str()).unwrap_or_default();
         let listed = hosts(&catalogue.layout, id).filter(|node| node.name != me).map(|node| &node.peer_addr);
         listed.chain(self.0.setup.seeds.iter().filter(|_| id == FIRST)).cloned().collect()
     }

@@ -201,7 +201,8 @@ impl Directory {
 
     /// The catalogue's revision and its encoding.
     pub fn encoded(&self) -> (u64, Bytes) {
-        let (catalogue, mut encoded) = (self.catalogue(), self.0.encoded.lock());
+        let catalogue = self.catalogue();
+        let mut encoded = self.0.encoded.lock();
         if encoded.0 < catalogue.revision {
             *encoded = (catalogue.revision, catalogue.encode_to_vec().into());
         }
@@ -287,7 +288,8 @@ impl Directory {
 
     /// A state that cannot be read ends its replica, so errors are ignored here.
     fn adopt_from(&self, shard: &Shard) {
-        let (revision, state) = (self.catalogue().revision, shard.state().read());
+        let revision = self.catalogue().revision;
+        let state = shard.state().read();
         if read::catalogue_progress(&state).is_ok_and(|copy| copy.is_whole() && copy.complete > revision)
             && read::layout(&state).is_ok_and(|layout| self.is_cluster(&layout.cluster_id))
             && let Ok(catalogue) = read::catalogue(&state)

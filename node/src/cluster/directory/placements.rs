@@ -26,7 +26,8 @@ impl Directory {
     pub async fn choose_shard(&self) -> Result<(ShardId, tokio::sync::MutexGuard<'_, ()>), CatalogueError> {
         let chosen = async {
             let placing = self.0.placing.lock().await;
-            let (nodes, mut heard) = (self.edit(|layout| Ok(layout.nodes.clone())).await?, self.heard());
+            let nodes = self.edit(|layout| Ok(layout.nodes.clone())).await?;
+            let mut heard = self.heard();
             drop(
                 timeout(
                     REPORTS_TIMEOUT,
@@ -47,7 +48,8 @@ impl Directory {
     }
 
     fn find_or_add_shard(&self, layout: &mut Layout) -> Result<ShardId, CatalogueError> {
-        let (catalogue, view) = (self.refresh(), View::reported(self, layout, None));
+        let catalogue = self.refresh();
+        let view = View::reported(self, layout, None);
         let namespaces =
             |id: ShardId| catalogue.placements.iter().filter(|it| it.shards.contains(&id)).count();
         let usable =
@@ -105,7 +107,8 @@ impl Directory {
         steps: BoxStream<'static, bool>,
     ) -> Result<BoxStream<'static, Result<Bytes, String>>, String> {
         let leader = self.find_host(id).await.filter(|host| host.leads).ok_or("it has no leader")?;
-        let (step, keepalive) = (self.request(id, Vec::new()), self.request(id, vec![String::new()]));
+        let step = self.request(id, Vec::new());
+        let keepalive = self.request(id, vec![String::new()]);
         let request = move |is_step| if is_step { step.clone() } else { keepalive.clone() };
         let requests = futures::stream::iter([true]).chain(steps).map(request);
         self.0.links.backup(&leader.peer_addr, requests.boxed()).await

@@ -46,7 +46,9 @@ impl Directory {
     /// Reports until this data node learns that it was removed. Members of shard 0 learn that from its
     /// membership. `root` is the node's data directory.
     pub async fn keep_reporting(&self, me: &Me, root: &Path) -> Fatal {
-        let (mut news, mut hint, mut turn) = (self.0.news.subscribe(), None, 0);
+        let mut news = self.0.news.subscribe();
+        let mut hint = None;
+        let mut turn = 0;
         loop {
             let revision = self.refresh().revision;
             news.mark_unchanged();
@@ -121,7 +123,8 @@ impl Directory {
             ..Default::default()
         };
         let Some(first) = self.leading() else { return elsewhere() };
-        let (node, revision) = (report.node.clone().unwrap_or_default(), report.revision);
+        let node = report.node.clone().unwrap_or_default();
+        let revision = report.revision;
         let catalogue = self.catalogue_with(&first);
         if catalogue.layout.node(&node.name).is_none_or(|known| known.id != node.id) {
             // Only a linearizable read can tell that a node is gone.
@@ -196,7 +199,8 @@ impl Directory {
     /// Returns whether the node was up before.
     fn record(&self, report: NodeReport) -> bool {
         let name = report.node.as_ref().map(|node| node.name.clone()).unwrap_or_default();
-        let (catalogue, mut was_up) = (self.catalogue(), false);
+        let catalogue = self.catalogue();
+        let mut was_up = false;
         self.0.heard.send_modify(|all| {
             all.retain(|name, heard| heard.is_up() || catalogue.layout.node(name).is_some());
             was_up = all.insert(name, Heard { report, at: Instant::now() }).is_some_and(|last| last.is_up());

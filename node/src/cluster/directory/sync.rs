@@ -26,7 +26,8 @@ const COPY_POLL: Duration = Duration::from_millis(2);
 impl Directory {
     /// Keeps a data shard's copy current while this node leads it, and signals news for the report.
     pub async fn keep_copy(self, shard: Shard) {
-        let (mut known, mut leadership) = (self.subscribe(), shard.leadership.clone());
+        let mut known = self.subscribe();
+        let mut leadership = shard.leadership.clone();
         let mut reported = ReplicaReport::default();
         let mut has_warned = false;
         if self.has_unrecorded_recovery(&shard) {
@@ -35,7 +36,8 @@ impl Directory {
         loop {
             known.mark_unchanged();
             leadership.mark_unchanged();
-            let (catalogue, leads) = (self.catalogue_with(&shard), shard.leads());
+            let catalogue = self.catalogue_with(&shard);
+            let leads = shard.leads();
             let mut is_busy = false;
             if leads && self.lacks_recovery(&shard.replica) {
                 // Without the current catalogue it serves nothing. It may still be applying its log.

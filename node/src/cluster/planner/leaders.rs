@@ -11,7 +11,8 @@ use crate::shards::FIRST;
 impl View {
     /// The next hand-overs: at most one for each shard.
     pub fn hand_overs(&self, layout: &Layout) -> Vec<Move> {
-        let (mut loads, mut all) = (self.leader_loads(layout), Vec::new());
+        let mut loads = self.leader_loads(layout);
+        let mut all = Vec::new();
         if layout.is_paused {
             return all;
         }
@@ -55,7 +56,8 @@ impl View {
     ) -> Option<Vec<Move>> {
         let may_lead =
             |name: &&String| self.node(name).can_lead && layout.node(name).is_some_and(|it| !it.is_leaving);
-        let (mut seen, mut open) = (vec![start], VecDeque::from([(start, Vec::new())]));
+        let mut seen = vec![start];
+        let mut open = VecDeque::from([(start, Vec::new())]);
         while let Some((from, chain)) = open.pop_front() {
             if loads.get(from)? + WEIGHT < loads[start] {
                 return Some(chain);

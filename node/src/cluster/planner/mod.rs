@@ -136,7 +136,8 @@ pub(super) fn replace(entry: &mut ShardEntry, from: &str, to: &str) {
     entry.nodes.retain(|name| name != from);
     entry.nodes.extend((!to.is_empty()).then(|| to.to_owned()));
     if !entry.is_moving() {
-        (entry.from, entry.to) = (from.into(), to.into());
+        entry.from = from.into();
+        entry.to = to.into();
     } else if entry.to == from {
         // The move is redirected, or turned back.
         if entry.from == to {

@@ -30,7 +30,8 @@ impl View {
     pub fn place(&self, layout: &Layout) -> Option<Vec<String>> {
         let mut round = Round::new(self, layout);
         round.busy.clear();
-        let (size, mut entry) = (self.replicas.min(round.staying.len()), ShardEntry::default());
+        let size = self.replicas.min(round.staying.len());
+        let mut entry = ShardEntry::default();
         while entry.nodes.len() < size
             && let Some(next) = round.targets(&entry, "").into_iter().next()
         {
@@ -44,7 +45,8 @@ impl View {
     /// Starts the next moves in `layout`: at most one for each shard and node.
     pub fn start_moves(&self, layout: &mut Layout) -> Vec<Move> {
         let mut round = Round::new(self, layout);
-        let (is_paused, nodes) = (layout.is_paused, layout.nodes.clone());
+        let is_paused = layout.is_paused;
+        let nodes = layout.nodes.clone();
         // Without a leader, nobody could change a shard's members.
         let mut led: Vec<_> =
             layout.shards.iter_mut().filter(|it| it.is_active && self.leader(it.id).is_some()).collect();
@@ -152,7 +154,8 @@ impl<'a> Round<'a> {
     fn even_out(&mut self, shards: &mut [&mut ShardEntry]) -> bool {
         let loads =
             || self.staying.keys().filter(|name| self.view.node(name).is_up).map(|name| self.load(name));
-        let (least, most) = (loads().min().unwrap_or(0), loads().max().unwrap_or(0));
+        let least = loads().min().unwrap_or(0);
+        let most = loads().max().unwrap_or(0);
         let steady =
             shards.iter().enumerate().filter(|(_, entry)| most > least + WEIGHT && self.is_steady(entry));
         let sources = steady.flat_map(|(at, entry)| entry.nodes.iter().map(move |from| (at, from)));

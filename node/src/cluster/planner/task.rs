@@ -40,7 +40,8 @@ pub async fn keep_planning(directory: Directory, first: Shard) {
     drop(directory.subscribe().wait_for(|known| known.revision > 0).await);
     let mut leadership = first.leadership.clone();
     while leadership.wait_for(|now| now.mine).await.is_ok() {
-        let (directory, now) = (directory.clone(), Instant::now());
+        let directory = directory.clone();
+        let now = Instant::now();
         let planner = Planner {
             directory,
             first: first.clone(),
@@ -69,7 +70,8 @@ impl Planner {
     }
 
     async fn round(&mut self) -> Result<(), CatalogueError> {
-        let (directory, first) = (self.directory.clone(), self.first.clone());
+        let directory = self.directory.clone();
+        let first = self.first.clone();
         if read::catalogue_progress(&first.state().read())?.is_recovering {
             directory.collect_catalogues().await;
             return if self.is_warm() { directory.finish_recovery(&first).await } else { Ok(()) };
@@ -124,7 +126,9 @@ impl Planner {
                 entry.numbers_from = report.numbers_from;
             }
             if report.settled_at == revision {
-                (entry.is_active, entry.from, entry.to) = (true, String::new(), String::new());
+                entry.is_active = true;
+                entry.from = String::new();
+                entry.to = String::new();
             }
         }
         self.forming.retain(|id, _| layout.shard(*id).is_some_and(|entry| !entry.has_served()));

@@ -60,10 +60,13 @@ pub fn split(
     service: Service,
     clients: Slots,
 ) -> (impl Stream<Item = Guarded>, [ReceiverStream<Guarded>; 2]) {
-    let ((to_grpc, grpc), (to_http, http)) = (mpsc::channel(1), mpsc::channel(1));
+    let (to_grpc, grpc) = mpsc::channel(1);
+    let (to_http, http) = mpsc::channel(1);
     let to_clients = [to_grpc, to_http];
     let sort = move |mut io: Guarded| {
-        let (me, clients, to_clients) = (service.member_id(), clients.clone(), to_clients.clone());
+        let me = service.member_id();
+        let clients = clients.clone();
+        let to_clients = to_clients.clone();
         async move {
             if io.peek().await.ok()? != MAGIC[0][0] {
                 return Some(io);
@@ -97,7 +100,8 @@ async fn accept(mut io: Guarded, me: Option<MemberId>, clients: &Slots) -> io::R
 }
 
 async fn read(io: &mut (impl AsyncRead + Unpin)) -> io::Result<(usize, MemberId, Option<Arc<str>>)> {
-    let (mut magic, mut cluster_id) = ([0; 4], [0; 16]);
+    let mut magic = [0; 4];
+    let mut cluster_id = [0; 16];
     io.read_exact(&mut magic).await?;
     let protocol = MAGIC.iter().position(|known| *known == magic);
     let protocol = protocol.ok_or_else(|| io::Error::other("unknown protocol"))?;

@@ -259,7 +259,8 @@ impl Cluster for Api {
 
 /// A node's own account of its replicas. Those that it should have and does not report are unreachable.
 fn replicas_out(account: &NodeStatus, all: &[NodeStatus], layout: &Layout) -> Vec<v1::ReplicaStatus> {
-    let (name, is_down) = (&account.name, account.replicas.is_none());
+    let name = &account.name;
+    let is_down = account.replicas.is_none();
     let mut replicas = account.replicas.clone().unwrap_or_default();
     for replica in &mut replicas {
         // One that lacks the last recovery serves nothing.

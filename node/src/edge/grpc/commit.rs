@@ -34,7 +34,9 @@ pub(super) fn responses(
         Some((next, (requests, ended)))
     });
     let answer = move |request: Result<v1::CommitRequest, Status>| {
-        let (api, who, ended) = (api.clone(), who.clone(), ended.clone());
+        let api = api.clone();
+        let who = who.clone();
+        let ended = ended.clone();
         // A task, so that a client that stops reading holds no place in the queue for admission.
         let task = tokio::spawn(async move { api.commit_all(&who, request?, &ended).await });
         let task = AbortOnDropHandle::new(task);

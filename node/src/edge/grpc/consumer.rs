@@ -25,12 +25,14 @@ impl Consumer for Api {
         &self,
         request: Request<Streaming<v1::ReceiveRequest>>,
     ) -> Result<Response<Self::ReceiveStream>, Status> {
-        let (who, connection) = (credentials(&request), connection(&request));
+        let who = credentials(&request);
+        let connection = connection(&request);
         let mut stream = request_stream::messages(request);
         let Some(Req::Attach(attach)) = stream.next().await.transpose()?.and_then(|r| r.request) else {
             return Err(Failure::invalid("the first request of a receive stream must be `attach`").into());
         };
-        let (context, attach) = (self.admit(&who, attach.namespace.clone()).await?, attach_in(attach));
+        let context = self.admit(&who, attach.namespace.clone()).await?;
+        let attach = attach_in(attach);
         let share = self.share(&context, connection)?;
         let events = self.0.consume(&context, attach, requests(stream, request_in)).await;
         let responses = events.map_err(Failure::from)?.map(move |event| {
@@ -85,7 +87,8 @@ fn request_in(request: v1::ReceiveRequest) -> Result<consume::Request, Failure> 
 fn event_out(event: Event) -> Res {
     match event {
         Event::Attached { resumed, settings, now_ms } => {
-            let (lease_ms, auto_ack) = (settings.lease_ms, settings.auto_ack);
+            let lease_ms = settings.lease_ms;
+            let auto_ack = settings.auto_ack;
             let order = settings::order_out(&settings).into();
             Res::Attached(v1::Attached { resumed, lease_ms, order, auto_ack, now_ms })
         }

@@ -96,7 +96,8 @@ pub fn positions_out(runs: Vec<PositionRun>) -> Vec<v1::PositionRun> {
     };
     if runs.iter().any(|run| run.first_position == 0) {
         // Clients count up from a run's first position.
-        let (relayed, mut all) = (|run: &PositionRun| run.first_position == 0, Vec::new());
+        let relayed = |run: &PositionRun| run.first_position == 0;
+        let mut all = Vec::new();
         for run in runs {
             let (times, count) = if relayed(&run) { (run.count, 1) } else { (1, run.count) };
             all.extend((0..times).map(|_| out(PositionRun { count, ..run })));

@@ -43,7 +43,8 @@ impl Rpc for Api {
         &self,
         request: Request<wire::NodeReport>,
     ) -> Result<Response<wire::ReportResponse>, Status> {
-        let (report, stopping) = (request.into_inner(), self.0.until_stopping());
+        let report = request.into_inner();
+        let stopping = self.0.until_stopping();
         let answer = stopping.run_until_cancelled(self.directory(&report.cluster_id)?.hear(report)).await;
         Ok(Response::new(answer.unwrap_or_default()))
     }

@@ -37,7 +37,8 @@ impl Kv for Api {
         &self,
         request: Request<v1::AwaitKvRequest>,
     ) -> Result<Response<v1::AwaitKvResponse>, Status> {
-        let (who, connection) = (credentials(&request), connection(&request));
+        let who = credentials(&request);
+        let connection = connection(&request);
         let v1::AwaitKvRequest { namespace, key, version, wait_ms } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
         let _share = self.share(&context, connection.filter(|_| wait_ms > 0))?;

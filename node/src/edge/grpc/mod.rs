@@ -135,7 +135,8 @@ impl Api {
 
     /// The node's budget for partially received requests, which hold at most so many bytes.
     pub fn half_read(&self, half_read_bytes_max: usize) -> HalfRead {
-        let (send_budget, meters) = (self.0.send_budget().clone(), self.0.meters());
+        let send_budget = self.0.send_budget().clone();
+        let meters = self.0.meters();
         HalfRead::new(half_read_bytes_max, REQUEST_BYTES_MAX, send_budget, move |answer| {
             if let Some(reason) = status::reason(answer) {
                 meters.refused_call(&reason);

@@ -88,7 +88,8 @@ impl Namespaces for Api {
         &self,
         request: Request<v1::OccupyRequest>,
     ) -> Result<Response<Self::OccupyStream>, Status> {
-        let (who, connection) = (credentials(&request), connection(&request));
+        let who = credentials(&request);
+        let connection = connection(&request);
         let context = self.admit(&who, request.into_inner().namespace).await?;
         let ended = self.0.occupy(context.clone()).await.map_err(Failure::from)?;
         let share = self.share(&context, connection)?;
@@ -139,7 +140,8 @@ fn namespace_out(Listed { info, shard, is_available, partition_shards, .. }: Lis
         keys: Some(quotas.keys),
         idempotency_keys: Some(quotas.idempotency_keys),
     };
-    let (quotas, idempotency_keys) = (Some(quotas), info.idempotency_keys);
+    let quotas = Some(quotas);
+    let idempotency_keys = info.idempotency_keys;
     v1::Namespace {
         name,
         revision,

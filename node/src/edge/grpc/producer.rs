@@ -25,12 +25,14 @@ impl Producer for Api {
         &self,
         request: Request<Streaming<v1::PublishRequest>>,
     ) -> Result<Response<Self::PublishStream>, Status> {
-        let (who, connection) = (credentials(&request), connection(&request));
+        let who = credentials(&request);
+        let connection = connection(&request);
         let mut stream = request_stream::messages(request);
         let Some(Req::Open(open)) = stream.next().await.transpose()?.and_then(|r| r.request) else {
             return Err(Failure::invalid("the first request of a publish stream must be `open`").into());
         };
-        let (context, queue) = (self.admit(&who, open.namespace.clone()).await?, open.queue.clone());
+        let context = self.admit(&who, open.namespace.clone()).await?;
+        let queue = open.queue.clone();
         let share = self.share(&context, connection)?;
         let batches = requests(stream, |request: v1::PublishRequest| match request.request {
             Some(Req::Batch(batch)) => Ok(batch_in(batch)),

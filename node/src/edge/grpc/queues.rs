@@ -22,7 +22,8 @@ impl Queues for Api {
     type ReadStream = Pin<Box<dyn Stream<Item = Result<v1::ReadResponse, Status>> + Send>>;
 
     async fn read(&self, request: Request<v1::ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
-        let (who, connection) = (credentials(&request), connection(&request));
+        let who = credentials(&request);
+        let connection = connection(&request);
         let v1::ReadRequest { namespace, queue, start, count, follow } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
         let share = self.share(&context, connection.filter(|_| follow))?;
@@ -42,7 +43,8 @@ impl Queues for Api {
         let who = credentials(&request);
         let request = request.into_inner();
         let context = self.admit(&who, request.namespace.clone()).await?;
-        let (partitions, command) = (request.partitions, create_in(request)?);
+        let partitions = request.partitions;
+        let command = create_in(request)?;
         let created = self.0.create_partitioned_queue(&context, command, partitions).await;
         let (queue, created) = created.map_err(Failure::from)?;
         Ok(Response::new(v1::CreateQueueResponse { queue: Some(queue_out(queue)), created }))
@@ -184,10 +186,12 @@ impl Queues for Api {
         let (found, applied_index) = found.map_err(Failure::from)?;
         let mut response = v1::MessageStatusResponse { applied_index, ..Default::default() };
         if let Some(status) = found {
-            (response.message, response.progress) = (Some(peeked_out(status.message)?), status.progress);
+            response.message = Some(peeked_out(status.message)?);
+            response.progress = status.progress;
             if let Some(finished) = status.finished {
                 response.outcome = convert::name_of(finished.outcome);
-                (response.finished_at_ms, response.result) = (finished.at_ms, finished.result);
+                response.finished_at_ms = finished.at_ms;
+                response.result = finished.result;
             }
         }
         self.long(&context, response)

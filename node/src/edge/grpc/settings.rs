@@ -117,7 +117,8 @@ pub fn queue_in(settings: Option<v1::QueueSettings>) -> Result<(QueueSettings, V
         Ok(v1::Compression::Zstd) => Compression::Zstd,
         Err(_) => return Err(Failure::not_known("compression", "none, lz4, zstd")),
     };
-    let (on_full, compression) = (on_full.into(), compression.into());
+    let on_full = on_full.into();
+    let compression = compression.into();
     Ok((
         QueueSettings {
             ttl_ms,

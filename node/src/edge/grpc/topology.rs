@@ -39,7 +39,8 @@ impl Topology for Api {
         let v1::GetDeclaredQueueRequest { namespace, name } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
         let (found, applied_index) = self.0.declared_queue(&context, &name).await.map_err(Failure::from)?;
-        let (queue, options) = (Some(queue_out(found.info)), Some(options_out(found.options)));
+        let queue = Some(queue_out(found.info));
+        let options = Some(options_out(found.options));
         Ok(Response::new(v1::DeclaredQueue { queue, options, consumers: found.consumers, applied_index }))
     }
 
@@ -146,7 +147,8 @@ fn options_in(options: v1::QueueOptions) -> QueueOptions {
         options.dead_letter.map(|to| DeadLetter { exchange: to.exchange, routing_key: to.routing_key });
     let ready_limit =
         options.ready_limit.map(|it| ReadyLimit { zero_length: it.zero_length, zero_bytes: it.zero_bytes });
-    let (single_active, normal_priority) = (options.single_active, options.normal_priority);
+    let single_active = options.single_active;
+    let normal_priority = options.normal_priority;
     QueueOptions {
         labels,
         auto_delete,
@@ -187,7 +189,8 @@ fn options_out(options: QueueOptions) -> v1::QueueOptions {
     let ready_limit = options
         .ready_limit
         .map(|it| v1::ReadyLimit { zero_length: it.zero_length, zero_bytes: it.zero_bytes });
-    let (single_active, normal_priority) = (options.single_active, options.normal_priority);
+    let single_active = options.single_active;
+    let normal_priority = options.normal_priority;
     v1::QueueOptions {
         labels,
         auto_delete,

@@ -149,10 +149,12 @@ mod tests {
     #[test]
     fn permission_and_resource_enums_have_the_same_numbers_in_the_api_and_the_log() {
         for number in 0..10 {
-            let (wire, log) = (v1::Permission::try_from(number), Permission::try_from(number));
+            let wire = v1::Permission::try_from(number);
+            let log = Permission::try_from(number);
             let wire = wire.map(|one| one.as_str_name().trim_start_matches("PERMISSION_").to_lowercase());
             assert_eq!(wire.ok(), log.ok().map(|one| format!("{one:?}").to_lowercase()));
-            let (wire, log) = (v1::Resource::try_from(number), Resource::try_from(number));
+            let wire = v1::Resource::try_from(number);
+            let log = Resource::try_from(number);
             let wire = wire.map(|one| one.as_str_name().trim_start_matches("RESOURCE_").to_lowercase());
             let wire = wire.map(|name| name.replace("unspecified", "queue"));
             assert_eq!(wire.ok(), log.ok().map(|one| format!("{one:?}").to_lowercase()));

@@ -63,7 +63,8 @@ impl<T: AsyncRead + Unpin> AsyncRead for Watched<T> {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let (this, before) = (&mut *self, buf.filled().len());
+        let this = &mut *self;
+        let before = buf.filled().len();
         let count = this.heads.0.load(Ordering::Relaxed);
         if this.begun.take_if(|(at, _)| *at != count).is_some() {
             this.timer = None;

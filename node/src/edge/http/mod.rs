@@ -71,8 +71,10 @@ pub fn serve(
 
 /// Serves HTTP/1.1 and HTTP/2, over which followers forward. A connection's errors are its client's concern.
 async fn serve_connection(io: Guarded, router: Router, stop: CancellationToken) -> Result<(), String> {
-    let (connection, heads) = (io.connect_info(), Heads::default());
-    let (is_forwarded, timed) = (connection.is_forwarded, heads.clone());
+    let connection = io.connect_info();
+    let heads = Heads::default();
+    let is_forwarded = connection.is_forwarded;
+    let timed = heads.clone();
     let service = service_fn(move |mut request: http::Request<Incoming>| {
         request.extensions_mut().insert(connection.clone());
         let handling = heads.complete(request.version());

@@ -87,8 +87,8 @@ impl Taken {
             match ready!(Pin::new(&mut self.body).poll_frame(cx)).map(|frame| frame.map(Frame::into_data)) {
                 Some(Ok(Ok(data))) if data.len() > LEAST_BYTES => {
                     let (_dropped, written) = oneshot::channel();
-                    (self.rest, self.written) =
-                        (Bytes::from_owner(Tracked { data, _dropped }), Some(written));
+                    self.rest = Bytes::from_owner(Tracked { data, _dropped });
+                    self.written = Some(written);
                 }
                 other => {
                     return Poll::Ready(other.map(|it| it.map(|it| it.map_or_else(|it| it, Frame::data))));

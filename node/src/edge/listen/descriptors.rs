@@ -43,7 +43,8 @@ impl Budget {
 /// Raises the bound on descriptors as far as the system lets, and returns it.
 pub fn raise() -> u64 {
     let mut limits = getrlimit(Resource::Nofile);
-    let (before, hard) = (limits.current, limits.maximum);
+    let before = limits.current;
+    let hard = limits.maximum;
     limits.current = hard;
     if before != hard
         && let Err(e) = setrlimit(Resource::Nofile, limits)

@@ -76,7 +76,8 @@ impl HalfRead {
     ) -> Self {
         // One message must always fit, or it would wait for ever.
         let long = Budget::new(bytes_max.max(message_bytes_max));
-        let (short, told) = (Budget::new(SHORT_BUDGET_BYTES), Arc::new(told));
+        let short = Budget::new(SHORT_BUDGET_BYTES);
+        let told = Arc::new(told);
         Self(Arc::new(Budgets { short, long, message_bytes_max, send_budget, told }))
     }
 
@@ -181,7 +182,10 @@ impl Message {
     /// Goes over data. If it ends in the middle of a message whose length became known in it: where that
     /// message begins, at the front if it began before.
     fn go_over(&mut self, data: &[u8]) -> Option<usize> {
-        let (whole, mut data, mut begins, mut is_new) = (data.len(), data, 0, false);
+        let whole = data.len();
+        let mut data = data;
+        let mut begins = 0;
+        let mut is_new = false;
         while !data.is_empty() {
             if self.header_bytes == 0 {
                 begins = whole - data.len();
@@ -249,7 +253,8 @@ impl Gathered {
         let length = self.message.length;
         self.deadline += Duration::from_secs((length / BYTES_PER_SECOND_MIN) as u64);
         let Some(budget) = self.budgets.of(length) else { return Some(data) };
-        let (mut sender, counted) = (DefaultHasher::new(), length.max(LEAST_BYTES));
+        let mut sender = DefaultHasher::new();
+        let counted = length.max(LEAST_BYTES);
         self.credentials.hash(&mut sender);
         let owner = format!("{} {:x}", counted.ilog(8), sender.finish());
         let share = budget.share(if planted(Bug::RequestBudgetShared) { String::new() } else { owner });

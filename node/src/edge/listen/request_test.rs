@@ -66,7 +66,8 @@ fn free_bytes(budgets: &HalfRead) -> usize {
 async fn partly_received_message_reserves_memory_for_its_full_length_until_complete_or_dropped() {
     let budgets = budgets();
     let all = free_bytes(&budgets);
-    let (first, second) = (message(LONG), message(100));
+    let first = message(LONG);
+    let second = message(100);
     let pieces = vec![first[..3].to_vec(), first[3..900].to_vec(), first[900..].to_vec(), second];
     let mut body = gathered(pieces, &budgets);
     assert_eq!(next(&mut body).await.expect("a piece"), 3);
@@ -127,7 +128,8 @@ async fn only_one_message_per_connection_may_wait_for_the_memory_budget() {
     let mut first = gathered(half(), &budgets);
     assert_eq!(now(&mut first).await, [99]);
     let slots = super::super::slots::Slots::new("tests", 2);
-    let (one, other) = (slots.take(), slots.take());
+    let one = slots.take();
+    let other = slots.take();
     let mut waits = on_connection(half(), &budgets, one.clone());
     assert!(now(&mut waits).await.is_empty());
     let (took, says) = refused(&mut on_connection(half(), &budgets, one.clone())).await;

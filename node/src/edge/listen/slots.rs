@@ -127,7 +127,8 @@ impl Slots {
         let id = table.last_id;
         table.open.insert(id, Open { ending: Arc::clone(&ending), calls: 0, idle_since: now });
         table.idle.insert((now, id));
-        let (waits, moved) = (AtomicBool::new(false), OnceLock::new());
+        let waits = AtomicBool::new(false);
+        let moved = OnceLock::new();
         Some(Arc::new(Slot { shared: Arc::clone(&self.0), id, ending, waits, moved }))
     }
 
@@ -288,7 +289,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn new_connection_is_refused_while_all_slots_are_busy() {
         let slots = Slots::new("tests", 2);
-        let (one, two) = (slots.take().expect("a slot"), slots.take().expect("a slot"));
+        let one = slots.take().expect("a slot");
+        let two = slots.take().expect("a slot");
         let calls = (one.call(), two.call(), two.call());
         assert!(slots.take().is_none() && slots.take().is_none());
         drop(calls.1);
@@ -302,7 +304,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn idle_timeout_closes_only_idle_connections() {
         let slots = Slots::with_idle_max("tests", 9, Duration::from_secs(10));
-        let (idle, used) = (slots.take().expect("a slot"), slots.take().expect("a slot"));
+        let idle = slots.take().expect("a slot");
+        let used = slots.take().expect("a slot");
         let call = used.call();
         tokio::time::advance(Duration::from_secs(9)).await;
         slots.sweep();

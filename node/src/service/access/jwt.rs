@@ -281,7 +281,8 @@ impl Jwt {
             others.get(&self.issuer.user_claim).and_then(|name| name.as_str()).ok_or(Rejected::Invalid)?;
         let ms = |seconds: f64| (seconds.max(0.0) * 1000.0) as u64;
         let skew_ms = SKEW_SECONDS * 1000;
-        let (until_ms, from_ms) = (ms(exp).saturating_add(skew_ms), ms(nbf).saturating_sub(skew_ms));
+        let until_ms = ms(exp).saturating_add(skew_ms);
+        let from_ms = ms(nbf).saturating_sub(skew_ms);
         Ok(Shown { user: user.to_owned(), until_ms, from_ms })
     }
 }

@@ -41,7 +41,8 @@ fn issuer(keys: Keys) -> Issuer {
 
 #[test]
 fn jwt_with_an_unknown_key_id_is_declared_invalid_only_after_refetching_signing_keys() {
-    let ((_, old), (key, new)) = (key("a"), key("b"));
+    let (_, old) = key("a");
+    let (key, new) = key("b");
     let jwt = Jwt::new(Issuer { user_claim: "email".into(), ..issuer(Keys::Url("https://sso".into())) });
     let jwt = jwt.expect("no file");
     let (_, fetched) = jwt.to_fetch().expect("they are to be fetched");
@@ -64,7 +65,8 @@ fn jwt_with_an_unknown_key_id_is_declared_invalid_only_after_refetching_signing_
 #[tokio::test(start_paused = true)]
 async fn jwt_needs_a_valid_signature_issuer_audience_and_time() {
     let dir = std::env::temp_dir().join(format!("quorate-jwt-{}", std::process::id()));
-    let ((first, told), (second, other)) = (key("a"), key("b"));
+    let (first, told) = key("a");
+    let (second, other) = key("b");
     std::fs::write(&dir, json!({ "keys": [told] }).to_string()).expect("written");
     let jwt = Jwt::new(issuer(Keys::File(dir.clone()))).expect("keys");
     let good = signed(&first, Some("a"), &claims(&[]));
@@ -97,7 +99,8 @@ async fn jwt_needs_a_valid_signature_issuer_audience_and_time() {
 
 #[test]
 fn signing_keys_are_cached_until_replaced_and_an_unknown_key_id_triggers_a_fetch() {
-    let ((first, told), (second, other)) = (key("a"), key("b"));
+    let (first, told) = key("a");
+    let (second, other) = key("b");
     let keys = Keys::Url("https://sso/keys".into());
     let jwt = Jwt::new(issuer(keys)).expect("no file");
     let (url, fetched) = jwt.to_fetch().expect("they are to be fetched");

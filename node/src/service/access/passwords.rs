@@ -46,8 +46,10 @@ pub struct Busy;
 impl Passwords {
     /// The work is done by `runner`, on a thread of its own; `draw` gives random bytes.
     pub fn new(runner: Arc<dyn DiskRunner>, draw: impl Fn() -> [u8; 16] + Send + Sync + 'static) -> Self {
-        let (looks, waiting) = (Semaphore::new(LOOKS_MAX), Semaphore::new(WAITING_MAX));
-        let (known, key) = (Mutex::default(), draw());
+        let looks = Semaphore::new(LOOKS_MAX);
+        let waiting = Semaphore::new(WAITING_MAX);
+        let known = Mutex::default();
+        let key = draw();
         Self { runner, draw: Box::new(draw), looks, waiting, known, key }
     }
 
@@ -132,7 +134,8 @@ mod tests {
     #[tokio::test]
     async fn current_and_former_passwords_are_verified_once_for_each_hash() {
         let passwords = Passwords::new(Arc::new(Threads), || [9; 16]);
-        let (right, wrong) = (Secret::new("correct horse".into()), Secret::new("correct house".into()));
+        let right = Secret::new("correct horse".into());
+        let wrong = Secret::new("correct house".into());
         let Ok(hash) = passwords.hash(right.clone()).await else { panic!("nobody waits") };
         assert!(hash.starts_with("$argon2id$v=19$m=19456,t=2,p=1$"), "{hash}");
         let check = async |revision, hash: &str, password| {

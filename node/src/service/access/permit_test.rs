@@ -68,7 +68,8 @@ fn access_requires_a_matching_grant() {
 
 #[test]
 fn non_admin_needs_a_password_instead_of_a_token_to_modify_their_account() {
-    let (token, password) = (Proof::Token("ci".into()), Proof::Password);
+    let token = Proof::Token("ci".into());
+    let password = Proof::Password;
     assert!(user(password.clone(), Vec::new()).permit("", Need::Self_("ada")).is_ok());
     assert!(user(password, Vec::new()).permit("", Need::Self_("ben")).is_err());
     assert!(user(token.clone(), Vec::new()).permit("", Need::Self_("ada")).is_err());

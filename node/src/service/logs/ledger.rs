@@ -71,14 +71,15 @@ impl Service {
     /// # Errors
     /// See [`CommandError`]. Another version is `PreconditionFailed`.
     pub async fn write_ledger(&self, context: &Context, write: LedgerWrite) -> Result<u64, CommandError> {
-        let (served, LedgerWrite { requires, puts: put, is_decision, needs_space, quota_use }) =
-            (context.served()?, write);
+        let served = context.served()?;
+        let LedgerWrite { requires, puts: put, is_decision, needs_space, quota_use } = write;
         if needs_space {
             self.check_room(&served.shard)?;
         }
         let require =
             |(key, version)| Require { condition: Some(Condition::Version(RequireVersion { key, version })) };
-        let (namespace, require) = (context.namespace().into(), requires.into_iter().map(require).collect());
+        let namespace = context.namespace().into();
+        let require = requires.into_iter().map(require).collect();
         let quota_use = if served.shard.replica.written_version() >= JOINS { quota_use.into() } else { 0 };
         let pending = {
             let is_gated = is_decision && !planted(Bug::DecisionDuringBackup);
@@ -97,8 +98,9 @@ impl Service {
     /// # Errors
     /// See [`QueryError`].
     pub async fn ledger_namespaces(&self, shard: ShardId, prefix: &str) -> Result<Vec<String>, QueryError> {
-        let (served, mut found, mut after) =
-            (self.served(shard).ok_or(Unavailable::NoQuorum)?, Vec::new(), String::new());
+        let served = self.served(shard).ok_or(Unavailable::NoQuorum)?;
+        let mut found = Vec::new();
+        let mut after = String::new();
         loop {
             let look = |state: &StateReader<'_>| {
                 let (page, more) = read::namespaces(state, &after, PAGE_MAX)?;

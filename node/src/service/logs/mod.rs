@@ -227,14 +227,17 @@ impl Service {
             context.principal().remove_false_user_ids(context.namespace(), &mut each);
             (batch.lengths, batch.messages) = quorate_machine::command::Publish::pack(&each);
         }
-        let (served, count) = (context.served()?, batch.lengths.len() as u64);
+        let served = context.served()?;
+        let count = batch.lengths.len() as u64;
         batch.sent_bytes = batch.sent_bytes.filter(|_| served.shard.replica.written_version() >= JOINS);
         let command = check(context, Append { namespace: context.namespace().into(), ..batch }.into())?;
-        let (shard, bytes) = (served.shard.clone(), command.bytes());
+        let shard = served.shard.clone();
+        let bytes = command.bytes();
         self.check_room(&shard)?;
         let room = served.admission.room(context.owner(), bytes).await?;
         let pending = shard.take(command, Urgency::AtOnce, room).await?;
-        let (meters, since) = (self.meters(), tokio::time::Instant::now());
+        let meters = self.meters();
+        let since = tokio::time::Instant::now();
         Ok(Box::pin(async move {
             let done = reply::<Append>(&shard, pending.answer().await);
             match &done {
@@ -251,7 +254,8 @@ impl Service {
     /// # Errors
     /// The first failure. A transaction in a queue that is gone needs no resolution.
     pub async fn mark(&self, context: &Context, marks: Vec<Mark>) -> Result<(), CommandError> {
-        let (served, mut pending) = (context.served()?, Vec::new());
+        let served = context.served()?;
+        let mut pending = Vec::new();
         for mark in marks {
             let _open = served.relays.gate.read().await;
             let begins = mark.marker() == quorate_machine::command::Marker::Begin;
@@ -286,7 +290,8 @@ impl Service {
         if self.partition_shards(context).await?.len() < partitions as usize {
             return Err(Refusal::TooFewPartitions(partitions).into());
         }
-        let (namespace, name) = (context.namespace().into(), name.into());
+        let namespace = context.namespace().into();
+        let name = name.into();
         self.propose(context, CreateLog { namespace, name, partitions, settings }).await
     }
 

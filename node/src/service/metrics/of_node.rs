@@ -66,14 +66,16 @@ impl Service {
     }
 
     fn of_catalogue(&self, samples: &mut Samples) {
-        let (directory, catalogue) = (&self.0.directory, self.0.directory.catalogue());
+        let directory = &self.0.directory;
+        let catalogue = self.0.directory.catalogue();
         samples.add(
             &m::CATALOGUE_AGE,
             &[],
             if catalogue.revision == 0 { 0 } else { directory.age().as_secs() },
         );
         let Some(view) = View::of_leader(directory, &catalogue.layout) else { return };
-        let (nodes, shards) = (&catalogue.layout.nodes, &catalogue.layout.shards);
+        let nodes = &catalogue.layout.nodes;
+        let shards = &catalogue.layout.shards;
         let up = view.nodes.values().filter(|node| node.is_up).count();
         let blocked = view.blocked(&catalogue.layout);
         for cause in Cause::ALL {
@@ -101,7 +103,8 @@ impl Service {
 
 fn of_replica(shard: &Shard, samples: &mut Samples) {
     let Ok(status) = shard.replica.status() else { return }; // it has stopped
-    let (log, report) = (shard.replica.log(), status.report.unwrap_or_default());
+    let log = shard.replica.log();
+    let report = status.report.unwrap_or_default();
     let (elections, leader_changes) = shard.replica.meters().leadership();
     let leads = shard.leadership.borrow().mine;
     let figures: [(&'static Metric, u64); 18] = [
@@ -135,7 +138,8 @@ fn of_replica(shard: &Shard, samples: &mut Samples) {
 }
 
 fn of_members(shard: &Shard, samples: &mut Samples) {
-    let (id, membership) = (shard.id().to_string(), shard.replica.membership());
+    let id = shard.id().to_string();
+    let membership = shard.replica.membership();
     let learners = membership.learners().count();
     samples.add(&m::MEMBERS, &[&id, "voter"], (membership.members.len() - learners) as u64);
     samples.add(&m::MEMBERS, &[&id, "learner"], learners as u64);

@@ -82,7 +82,8 @@ impl Service {
     }
 
     async fn gather_queues(&self, context: &Context) -> Result<Samples, QueryError> {
-        let (mut found, mut after) = (Found::default(), String::new());
+        let mut found = Found::default();
+        let mut after = String::new();
         loop {
             let (namespaces, more) = self.stored_namespaces(context, &after, PAGE_MAX as usize, true).await?;
             for namespace in &namespaces {
@@ -98,7 +99,8 @@ impl Service {
             }
         }
         found.keep_longest(self.0.gathered.subscriptions_max);
-        let (shard, (messages, blocked)) = (context.shard().to_string(), context.served()?.transit_totals()?);
+        let shard = context.shard().to_string();
+        let (messages, blocked) = context.served()?.transit_totals()?;
         let names =
             Vec::from_iter(found.namespaces.iter().filter(|it| it.keys > 0).map(|it| it.name.clone()));
         let mut samples = found.tell(&shard);
@@ -110,16 +112,15 @@ impl Service {
     }
 
     async fn gather_lag(&self, context: &Context, namespaces: Vec<String>, samples: &mut Samples) {
-        let (shard, mut left) = (context.shard().to_string(), self.0.gathered.subscriptions_max);
+        let shard = context.shard().to_string();
+        let mut left = self.0.gathered.subscriptions_max;
         for name in namespaces {
             let (all, _) = self.applied_offsets(&context.in_namespace(&name), "").await.unwrap_or_default();
             for topic in
                 all.chunk_by(|one, other| (&one.group, &one.topic) == (&other.group, &other.topic)).take(left)
             {
-                let (lag, labels) = (
-                    topic.iter().map(|it| it.lag).sum::<Option<u64>>(),
-                    [&*shard, &name, &topic[0].group, &topic[0].topic],
-                );
+                let lag = topic.iter().map(|it| it.lag).sum::<Option<u64>>();
+                let labels = [&*shard, &name, &topic[0].group, &topic[0].topic];
                 lag.inspect(|lag| samples.add(&m::KAFKA_LAG, &labels, *lag));
                 left -= 1;
             }
@@ -128,10 +129,13 @@ impl Service {
 
     /// Looks at the queues of a namespace.
     async fn stand(&self, context: &Context, found: &mut Found) -> Result<(), QueryError> {
-        let (mut after, most) = (String::new(), self.0.gathered.subscriptions_max);
-        let (of, shard) = (context.shard().to_string(), self.shard(context)?);
+        let mut after = String::new();
+        let most = self.0.gathered.subscriptions_max;
+        let of = context.shard().to_string();
+        let shard = self.shard(context)?;
         let (namespace, own) = split(context.namespace());
-        let (bound, own) = (bind(namespace, own.unwrap_or(0)), own.unwrap_or(0));
+        let bound = bind(namespace, own.unwrap_or(0));
+        let own = own.unwrap_or(0);
         loop {
             let ((queues, more), _) = self.queues(context, &after, 0).await?;
             for queue in &queues {

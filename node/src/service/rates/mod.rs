@@ -73,7 +73,8 @@ impl Service {
 
 /// Samples whenever this node leads the shard.
 pub(super) async fn keep(served: Arc<Served>) {
-    let (shard, mut leadership) = (&served.shard, served.shard.leadership.clone());
+    let shard = &served.shard;
+    let mut leadership = served.shard.leadership.clone();
     while leadership.wait_for(|now| now.mine).await.is_ok() {
         tokio::select! {
             biased;
@@ -85,7 +86,8 @@ pub(super) async fn keep(served: Arc<Served>) {
 }
 
 async fn sample_forever(rates: &Shared, shard: &Shard) {
-    let (mut counters, mut read_at) = (Vec::new(), None);
+    let mut counters = Vec::new();
+    let mut read_at = None;
     loop {
         let applied = shard.state().applied().last.map(|id| id.index);
         if applied != read_at {
@@ -105,13 +107,15 @@ async fn sample_forever(rates: &Shared, shard: &Shard) {
 
 /// Sorted by name, as the state is.
 async fn read_counters(shard: &Shard) -> Result<Vec<(Arc<Name>, Counters)>, ReadError> {
-    let (mut found, mut after) = (Vec::new(), String::new());
+    let mut found = Vec::new();
+    let mut after = String::new();
     loop {
         let (namespaces, more) = read::namespaces(&shard.state().read(), &after, 0)?;
         for namespace in namespaces.iter().filter(|namespace| namespace.queues > 0) {
             let add = |QueueSummary { name: queue, subs, .. }| {
                 for sub in subs {
-                    let (namespace, queue) = (namespace.name.clone(), queue.clone());
+                    let namespace = namespace.name.clone();
+                    let queue = queue.clone();
                     let name = Name { namespace, queue, subscription: sub.name };
                     found.push((Arc::new(name), Counters::of(&sub.stat)));
                 }

@@ -63,7 +63,8 @@ pub(super) struct Relays {
 impl Served {
     /// Returns when these messages of this shard have reached their partitions.
     async fn arrived(&self, span: Span, patience: Duration) -> Result<(), CommandError> {
-        let (mut changes, deadline) = (self.shard.hub.transit_changes(), Instant::now() + patience);
+        let mut changes = self.shard.hub.transit_changes();
+        let deadline = Instant::now() + patience;
         loop {
             let Some(outbox) = read::in_transit(&self.shard.state().read(), span)? else { return Ok(()) };
             if !matches!(tokio::time::timeout_at(deadline, changes.changed()).await, Ok(Ok(()))) {
@@ -142,14 +143,17 @@ impl Service {
     /// Warnings about the blocked outboxes of the context's partition that concern a queue. What its steps
     /// and rules publish to other queues is not told apart, so a partitioned queue shows all.
     pub(super) fn transit_warnings(&self, context: &Context, queue: &str) -> Result<Vec<String>, QueryError> {
-        let (served, namespace) = (context.served()?, context.namespace());
+        let served = context.served()?;
+        let namespace = context.namespace();
         let (partitions, all) = {
             let state = served.shard.state().read();
             (read::partitions(&state, namespace, queue)?, read::outboxes(&state, Some(namespace))?)
         };
-        let (blocked, mut found) = (served.relays.blocked.lock(), Vec::new());
+        let blocked = served.relays.blocked.lock();
+        let mut found = Vec::new();
         for outbox in all.into_iter().filter(|outbox| partitions > 0 || outbox.queue == queue) {
-            let (source, count) = (outbox.source, outbox.messages);
+            let source = outbox.source;
+            let count = outbox.messages;
             let what = match outbox.queue.as_str() {
                 _ if outbox.cargo == Cargo::Definitions => "changes of queues".into(),
                 _ if outbox.cargo == Cargo::Joins => "steps of fan-ins and events".into(),

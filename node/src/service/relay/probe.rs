@@ -68,7 +68,8 @@ impl Service {
         context: &Context,
         all: &mut Transaction,
     ) -> Result<Routes, CommandError> {
-        let ((_, Some(1..)), served) = (split(context.namespace()), context.served()?) else {
+        let served = context.served()?;
+        let (_, Some(1..)) = split(context.namespace()) else {
             return Ok(Routes::default());
         };
         // Other transactions come after a response that has waited for the arrival.
@@ -133,7 +134,8 @@ impl Service {
         parcel: Parcel,
     ) -> Result<RelayResponse, Unavailable> {
         let namespace = bind(context.namespace(), 0);
-        let (first, cargo) = (self.0.directory.catalogue().shard_of(&namespace), Cargo::Unplaced.into());
+        let first = self.0.directory.catalogue().shard_of(&namespace);
+        let cargo = Cargo::Unplaced.into();
         let command =
             Relay { namespace, source: 0, cargo, queue: queue.into(), parcels: vec![parcel], floor: 0 };
         self.deliver(command, Purpose::Probe).await.map_err(|_| Unavailable::ShardDown(first))
@@ -145,7 +147,8 @@ impl Service {
         (queue, messages): (String, Bytes),
         message: Message,
     ) -> Result<Option<SubjectRoute>, CommandError> {
-        let (namespace, cache) = (bind(context.namespace(), 0), &context.served()?.relays.probed.0);
+        let namespace = bind(context.namespace(), 0);
+        let cache = &context.served()?.relays.probed.0;
         let key = (namespace, queue.clone(), messages.clone());
         if cache.lock().get(&key).is_some_and(|at| at.elapsed() < GOOD_FOR) {
             return Ok(None);
@@ -227,7 +230,8 @@ pub(super) fn check(answer: &RelayResponse, queue: &str) -> Result<(), Refusal> 
 pub(super) async fn answer(shard: &Shard, command: &Relay) -> Result<RelayResponse, CommandError> {
     let Parcel { lengths, mut messages, .. } = command.parcels.first().cloned().unwrap_or_default();
     let all = Vec::from_iter(lengths.iter().map(|length| decode(&messages.split_to(*length as usize))));
-    let (namespace, first) = (command.namespace.as_str(), all.first().cloned().unwrap_or_default());
+    let namespace = command.namespace.as_str();
+    let first = all.first().cloned().unwrap_or_default();
     let none = RelayResponse::default;
     let (found, _) = shard
         .read(|state| match command.queue.as_str() {

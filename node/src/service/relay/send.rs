@@ -61,7 +61,8 @@ impl Service {
 
     async fn drain_all(&self, served: &Served) {
         let mut changes = served.shard.hub.transit_changes();
-        let (mut draining, mut keys) = (FuturesUnordered::new(), BTreeSet::new());
+        let mut draining = FuturesUnordered::new();
+        let mut keys = BTreeSet::new();
         loop {
             // A state that cannot be read ends its replica.
             let all = read::outboxes(&served.shard.state().read(), None).unwrap_or_default();
@@ -193,7 +194,8 @@ impl Service {
 
 /// The parcels that all their targets have, and those that each target lacks.
 fn sort(waiting: &[Waiting], next: &BTreeMap<u32, u64>) -> (Vec<u64>, BTreeMap<u32, Vec<u64>>) {
-    let (mut arrived, mut lacking) = (Vec::new(), BTreeMap::<u32, Vec<u64>>::new());
+    let mut arrived = Vec::new();
+    let mut lacking = BTreeMap::<u32, Vec<u64>>::new();
     for Waiting { numbers, targets, .. } in waiting {
         let mut lack =
             targets.clone().filter(|it| next.get(it).is_none_or(|next| *next < numbers.end)).peekable();

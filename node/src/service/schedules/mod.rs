@@ -110,7 +110,9 @@ impl Service {
                 let problem = format!("{cron:?} never matches a future time");
                 return Err(Refusal::Invalid { field: "cron", problem: problem.into() }.into());
             }
-            let (cron, time_zone, queue) = (cron.clone(), time_zone.clone(), queue.clone());
+            let cron = cron.clone();
+            let time_zone = time_zone.clone();
+            let queue = queue.clone();
             let message = message.clone();
             let shard = self.shard(context)?;
             let owner =
@@ -215,7 +217,8 @@ impl Service {
         });
         let failure = failure.filter(|(due_ms, _)| *due_ms == row.next_ms).map(|(_, why)| why);
         let paused = row.paused.then(|| "it is paused".to_owned());
-        let (name, problem) = (name.to_owned(), problem.or(failure).or(paused).unwrap_or_default());
+        let name = name.to_owned();
+        let problem = problem.or(failure).or(paused).unwrap_or_default();
         let Row { cron, time_zone, queue, message, skip_missed, next_ms, last_ms, paused, .. } = row;
         Ok(Schedule { name, cron, time_zone, queue, message, skip_missed, next_ms, last_ms, problem, paused })
     }

@@ -42,7 +42,8 @@ struct Due {
 
 /// Publishes what is due whenever this node leads the shard.
 pub(in crate::service) async fn keep(service: Service, served: Arc<Served>) {
-    let (shard, mut leadership) = (&served.shard, served.shard.leadership.clone());
+    let shard = &served.shard;
+    let mut leadership = served.shard.leadership.clone();
     let set_late = |count| served.schedules.late.store(count, Ordering::Relaxed);
     while leadership.wait_for(|now| now.mine).await.is_ok() {
         let mut round = all(&service, &served).await;
@@ -113,7 +114,8 @@ struct Round {
 /// Publishes what is due. There is never more than a page of schedules in memory.
 async fn all(service: &Service, served: &Arc<Served>) -> Result<Round, ReadError> {
     let shard = &served.shard;
-    let (mut round, mut after) = (Round::default(), String::new());
+    let mut round = Round::default();
+    let mut after = String::new();
     loop {
         let (namespaces, more) = read::namespaces(&shard.state().read(), &after, PAGE_MAX)?;
         for namespace in &namespaces {

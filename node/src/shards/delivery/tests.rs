@@ -86,7 +86,8 @@ fn non_leader_tracks_no_sessions() {
 #[test]
 fn deliveries_to_a_disconnected_consumer_pause_until_it_reconnects() {
     let hub = Hub::default();
-    let (soon, later) = (Duration::from_millis(100), Instant::now() + Duration::from_secs(1));
+    let soon = Duration::from_millis(100);
+    let later = Instant::now() + Duration::from_secs(1);
     let stream = hub.open(1, 1, TIMEOUT);
     assert_eq!(known(hub.mute(later, soon)), []);
     drop(stream);

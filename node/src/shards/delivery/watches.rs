@@ -83,7 +83,8 @@ mod tests {
     #[tokio::test]
     async fn watch_is_notified_of_changes_and_unregistered_on_drop() {
         let watches = Arc::new(Watches::default());
-        let (first, second) = (watches.add("shop", 1).unwrap(), watches.add("shop", 1).unwrap());
+        let first = watches.add("shop", 1).unwrap();
+        let second = watches.add("shop", 1).unwrap();
         let changed = first.changed();
         watches.tell(2);
         watches.tell(1);

@@ -99,7 +99,8 @@ impl Gathering {
             (first.urgency == Urgency::WithNext).then(|| tokio::time::Instant::now() + COMPANY_WAIT);
         let mut bytes = ENTRY_HEAD_BYTES_MAX + size_of(&first.command);
         let mut rows = first.command.weight();
-        let (mut commands, mut askers) = (vec![first.command], VecDeque::from([first.asker]));
+        let mut commands = vec![first.command];
+        let mut askers = VecDeque::from([first.asker]);
         let most = self.limits.entry_bytes.min(ENTRY_BYTES_MAX);
         while bytes < most && commands.len() < self.limits.entry_commands_max {
             if buggify("node/gather/close_entry") {

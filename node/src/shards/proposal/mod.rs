@@ -184,7 +184,8 @@ impl Packer {
             if version >= OUTBOXES {
                 self.compress(&mut commands, bytes);
             }
-            let (count, entry) = (commands.len(), Batch::pack(version, self.time.now_ms(), commands));
+            let count = commands.len();
+            let entry = Batch::pack(version, self.time.now_ms(), commands);
             touched(0, entry.len());
             let spent = spend();
             if !spent.is_zero() {

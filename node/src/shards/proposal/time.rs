@@ -417,7 +417,8 @@ mod tests {
         let by_leader = |at_ms: u64| THEN + at_ms * percent / 100;
         let late_ms = 200;
         let mut stamps = Vec::new();
-        let (mut at_ms, silent_ms) = (0, 20_000 + draw(20_000));
+        let mut at_ms = 0;
+        let silent_ms = 20_000 + draw(20_000);
         while at_ms < silent_ms {
             stamps.push((at_ms, at_ms + draw(late_ms)));
             let longest_ms = if draw(2) == 0 { 50 } else { STAMP_AGE_MS_MAX };

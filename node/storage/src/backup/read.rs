@@ -75,7 +75,8 @@ impl Reader {
         self.pending.extend_from_slice(bytes);
         let mut pieces = Vec::new();
         while let Some(whole) = self.frame()? {
-            let (payload, sum) = (whole.slice(HEADER_BYTES..), self.section.hash.finish_128().to_le_bytes());
+            let payload = whole.slice(HEADER_BYTES..);
+            let sum = self.section.hash.finish_128().to_le_bytes();
             let piece = match (whole[0], self.section.head.clone()) {
                 (frame::HEAD, None) => Piece::Head(self.section.head.insert(Head::decode(&payload)?).clone()),
                 (frame::CHUNK, Some(_)) => self.count(&payload).map(|()| Piece::Chunk(payload))?,

@@ -25,7 +25,8 @@ fn backup(stray: bool) -> Vec<u8> {
             }
             writer.commit(id(1, 0), None).unwrap();
         }
-        let (mut backup, mut all) = (Backup::of(&state, [9; 16]).await.unwrap(), Vec::new());
+        let mut backup = Backup::of(&state, [9; 16]).await.unwrap();
+        let mut all = Vec::new();
         while let Some(bytes) = backup.next().await.unwrap() {
             all.extend_from_slice(&bytes);
         }

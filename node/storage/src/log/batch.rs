@@ -255,7 +255,8 @@ impl<'a> Window<'a> {
             sum = XxHash3_64::oneshot_with_seed(sum, header);
             let Some(header) = record::peek(header) else { return Ok(None) };
             let Some(bytes) = header.len.checked_add(HEADER_BYTES as u32) else { return Ok(None) };
-            let (segment, checksum) = (h.u32_at(8), header.checksum);
+            let segment = h.u32_at(8);
+            let checksum = header.checksum;
             records.push((header, Place { segment, at: next as u32, bytes, checksum }));
             next += u64::from(bytes);
         }

@@ -256,7 +256,8 @@ impl Files {
 
     /// How long the next segment is to be, if there is room for it.
     fn next_len(&self) -> Result<u64, Failure> {
-        let (held, size) = (self.live.read().bytes(), self.size);
+        let held = self.live.read().bytes();
+        let size = self.size;
         let len = (held / PARTS).next_power_of_two().clamp(size.min_bytes, size.max_bytes);
         let fits = |len: u64, room: u64| if len <= room { Some(len) } else { None };
         let below = |room: u64| fits(len, room).or_else(|| fits(size.min_bytes, room));

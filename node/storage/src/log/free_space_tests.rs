@@ -56,7 +56,8 @@ async fn fill(log: &ShardLog, mut next: u64) -> u64 {
 #[test]
 fn append_on_a_full_disk_waits_until_space_is_freed_or_the_log_is_purged() {
     runtime().block_on(async {
-        let (tmp, volume) = (tempfile::tempdir().unwrap(), Small::default());
+        let tmp = tempfile::tempdir().unwrap();
+        let volume = Small::default();
         volume.0.store(1 << 40, Ordering::Relaxed);
         let dir = member(tmp.path());
         let (log, failures) = open(&dir, &volume);
@@ -91,12 +92,16 @@ fn append_on_a_full_disk_waits_until_space_is_freed_or_the_log_is_purged() {
 
 /// The MiB of the segments after each purge of a log of 16 MiB, which passes that bound further each time.
 async fn sizes_after_purges(volume_bytes: u64) -> Vec<u64> {
-    let (tmp, volume) = (tempfile::tempdir().unwrap(), Small(Arc::new(volume_bytes.into())));
-    let (dir, segment) = (member(tmp.path()), SegmentSize { min_bytes: MIB, max_bytes: MIB });
+    let tmp = tempfile::tempdir().unwrap();
+    let volume = Small(Arc::new(volume_bytes.into()));
+    let dir = member(tmp.path());
+    let segment = SegmentSize { min_bytes: MIB, max_bytes: MIB };
     let options =
         LogOptions { segment, steady_bytes: segment.steady_bytes(16 * MIB), ..LogOptions::default() };
     let log = Log::open(&dir, options, &(Arc::new(volume) as Arc<dyn DiskRunner>)).unwrap();
-    let (shard, mut sizes, mut passes) = (log.shard(0).unwrap(), Vec::new(), 0);
+    let shard = log.shard(0).unwrap();
+    let mut sizes = Vec::new();
+    let mut passes = 0;
     for index in 0.. {
         shard.append(vec![record(1, index, 100_000)], Box::new(drop)).unwrap();
         shard.wait_durable(index).await.unwrap();
@@ -128,7 +133,8 @@ fn log_disk_usage_stays_constant_across_purges_when_free_space_is_ample() {
 #[test]
 fn closing_a_log_that_waits_for_space_is_not_a_failure() {
     runtime().block_on(async {
-        let (tmp, volume) = (tempfile::tempdir().unwrap(), Small::default());
+        let tmp = tempfile::tempdir().unwrap();
+        let volume = Small::default();
         let dir = member(tmp.path());
         volume.0.store(5 * MIB, Ordering::Relaxed);
         let (log, failures) = open(&dir, &volume);
@@ -155,7 +161,8 @@ fn closing_a_log_that_waits_for_space_is_not_a_failure() {
 #[test]
 fn pending_writes_count_against_free_disk_space_and_the_log_size_limit() {
     runtime().block_on(async {
-        let (tmp, volume) = (tempfile::tempdir().unwrap(), Small::default());
+        let tmp = tempfile::tempdir().unwrap();
+        let volume = Small::default();
         volume.0.store(100 * MIB, Ordering::Relaxed);
         let dir = member(tmp.path());
         let runner: Arc<dyn DiskRunner> = Arc::new(volume.clone());

@@ -64,7 +64,8 @@ impl Index {
 
     /// The records in this segment, in order.
     pub fn within(&self, segment: u32) -> impl Iterator<Item = (LogId, Place)> {
-        let (from, to) = (self.before(segment), self.before(segment + 1));
+        let from = self.before(segment);
+        let to = self.before(segment + 1);
         (from..to).filter_map(|nth| {
             let index = self.start + nth as u64;
             Some((self.id(index)?, self.get(index)?))

@@ -44,7 +44,8 @@ pub(crate) fn check(
     to: u64,
     max_bytes: u64,
 ) -> Result<(u64, u64), Error> {
-    let (mut places, mut bytes) = (Vec::new(), 0);
+    let mut places = Vec::new();
+    let mut bytes = 0;
     let from = {
         let memory = shard.memory.read();
         let from = from.max(memory.start).max(memory.purged.map_or(0, |id| id.index + 1));
@@ -78,7 +79,8 @@ fn plan(memory: &Memory, shard: ShardId, from: u64, to: u64, max_bytes: u64) -> 
         return Err(Error::Purged { shard, index: from, purged: purged.index });
     }
     let end = to.min(memory.last.map_or(0, |id| id.index + 1));
-    let (mut plan, mut left) = (Plan::default(), max_bytes);
+    let mut plan = Plan::default();
+    let mut left = max_bytes;
     if from < memory.start {
         return Ok(plan);
     }

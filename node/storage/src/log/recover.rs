@@ -157,7 +157,8 @@ impl Scan {
             }
             self.first = false;
             self.chain = Chain { number: batch.number + 1, prev: batch.checksum, ..self.chain };
-            let (from, end) = (at, batch.end);
+            let from = at;
+            let end = batch.end;
             if let Some((before, _)) = self.last.replace((batch, from)) {
                 self.count(before);
             }
@@ -236,7 +237,8 @@ fn check(
     segments: &VecDeque<Arc<Segment>>,
     first: u32,
 ) -> Result<(), Error> {
-    let (head, index) = (&shelf.head, &shelf.index);
+    let head = &shelf.head;
+    let index = &shelf.index;
     let (Some(last), true) = (head.last, head.has_records()) else { return Ok(()) };
     let read = |index: u64| {
         let place = shelf.index.get(index).ok_or_else(|| damaged(shard, index, "it is missing"))?;

@@ -92,7 +92,8 @@ fn first_batch_is_erased_before_a_segment_is_reused() {
         Arc::new(segment::Segment::create(tmp.path(), 1, SEGMENT_BYTES, &OpenFiles::default()).unwrap());
     used.write(0, &[7; BLOCK as usize], segment::Cache::Keep).unwrap();
     let runner: Arc<dyn DiskRunner> = Arc::new(Quick);
-    let (dir, size) = (tmp.path().to_owned(), SegmentSize::of(0));
+    let dir = tmp.path().to_owned();
+    let size = SegmentSize::of(0);
     let room = Arc::new(LogSpace::new(dir.clone(), ALL, &runner));
     let mut files = Files { free: vec![used], named: 1, ..Files::new(dir, Arc::default(), room, size) };
     assert!(files.place(BLOCK, 0, true).is_ok());
@@ -106,7 +107,9 @@ fn small_free_segments_are_replaced_by_a_larger_segment_to_fit_a_large_batch() {
         Arc::new(segment::Segment::create(tmp.path(), number, SEGMENT_BYTES, &OpenFiles::default()).unwrap())
     };
     let runner: Arc<dyn DiskRunner> = Arc::new(Quick);
-    let (dir, size, free) = (tmp.path().to_owned(), SegmentSize::of(0), (1..=3).map(short).collect());
+    let dir = tmp.path().to_owned();
+    let size = SegmentSize::of(0);
+    let free = (1..=3).map(short).collect();
     let room = Arc::new(LogSpace::new(dir.clone(), 3 * SEGMENT_BYTES, &runner));
     let mut files = Files { free, named: 3, ..Files::new(dir, Arc::default(), room, size) };
     assert!(files.place(2 * SEGMENT_BYTES, 0, false).is_ok());
@@ -150,7 +153,10 @@ proptest! {
     fn repeated_crashes_lose_only_torn_batches(
         lives in prop::collection::vec((prop::collection::vec(200..150_000usize, 1..4), 1..3u64, any::<(bool, bool)>()), 2..12),
     ) {
-        let (tmp, mut kept, mut next, mut mark) = (tempfile::tempdir().unwrap(), Vec::<Record>::new(), 0, 0);
+        let tmp = tempfile::tempdir().unwrap();
+        let mut kept = Vec::<Record>::new();
+        let mut next = 0;
+        let mut mark = 0;
         for ((sizes, node, (purges, tears)), term) in lives.into_iter().zip(1..) {
             life(tmp.path(), async |log| {
                 if let (true, Some(last)) = (purges, kept.last()) {
@@ -207,7 +213,8 @@ fn log_with_many_segments_keeps_a_bounded_number_of_files_open() {
 
 #[test]
 fn closed_segment_stays_readable_after_removal_but_not_if_its_file_is_replaced() {
-    let (tmp, open) = (tempfile::tempdir().unwrap(), OpenFiles::default());
+    let tmp = tempfile::tempdir().unwrap();
+    let open = OpenFiles::default();
     let create = |number| segment::Segment::create(tmp.path(), number, BLOCK, &open).unwrap();
     let segments: Vec<_> = (0..3 + OPEN_SEGMENTS_MAX as u64).map(create).collect();
     segments[0].remove().unwrap();

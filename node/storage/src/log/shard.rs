@@ -288,7 +288,8 @@ impl ShardLog {
     /// Up to where to purge so that about `keep_bytes` remain on disk: at least that many if there are.
     /// `None` if nothing can go. Only records on disk count.
     pub fn index_leaving(&self, keep_bytes: u64) -> Option<LogId> {
-        let (memory, queued) = (self.shard.memory.read(), self.queued_bytes());
+        let memory = self.shard.memory.read();
+        let queued = self.queued_bytes();
         let (first, _) = memory.index.first().filter(|_| memory.has_records())?;
         let flushed = memory.flushed.map(|id| id.index).min(memory.last.map(|id| id.index))?;
         // What comes before a record may go if enough follows from there.

@@ -124,11 +124,14 @@ fn shards(mut body: &[u8], segment: u32, count: u64) -> Option<Vec<Part>> {
     let mut shards = Vec::new();
     for _ in 0..count {
         let (shard, head) = Head::read(take(&mut body)?).ok()?;
-        let (first, count) = (u64::from_le_bytes(*take(&mut body)?), u64::from_le_bytes(*take(&mut body)?));
+        let first = u64::from_le_bytes(*take(&mut body)?);
+        let count = u64::from_le_bytes(*take(&mut body)?);
         let mut records = Vec::new();
         for index in first..first.checked_add(count)? {
-            let (term, node) = (u64::from_le_bytes(*take(&mut body)?), u64::from_le_bytes(*take(&mut body)?));
-            let (at, bytes) = (u32::from_le_bytes(*take(&mut body)?), u32::from_le_bytes(*take(&mut body)?));
+            let term = u64::from_le_bytes(*take(&mut body)?);
+            let node = u64::from_le_bytes(*take(&mut body)?);
+            let at = u32::from_le_bytes(*take(&mut body)?);
+            let bytes = u32::from_le_bytes(*take(&mut body)?);
             let checksum = u64::from_le_bytes(*take(&mut body)?);
             records.push((LogId { term, node, index }, Place { segment, at, bytes, checksum }));
         }

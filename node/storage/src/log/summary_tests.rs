@@ -89,7 +89,10 @@ fn startup_skips_batch_checksums_in_segments_with_consistent_summaries() {
         fs::write(&path, whole).unwrap();
         found
     };
-    let (segment, number, prev, checksum) = (8, 24, 32, 40);
+    let segment = 8;
+    let number = 24;
+    let prev = 32;
+    let checksum = 40;
     assert_eq!(with_flip("segment-2", checksum).unwrap(), all, "the batch is not checked");
     for name in ["segment-1", "segment-4"] {
         assert!(matches!(with_flip(name, checksum), Err(Error::Corrupt { .. })), "{name}");

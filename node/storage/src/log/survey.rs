@@ -46,7 +46,8 @@ pub(crate) struct Survey {
 /// # Errors
 /// [`Error::Corrupt`], [`Error::NewerFormat`], [`Error::Disk`].
 pub(crate) fn survey(dir: &Path, seed: u64, open: &OpenFiles) -> Result<Survey, Error> {
-    let (mut survey, mut claims) = (Survey::default(), Vec::new());
+    let mut survey = Survey::default();
+    let mut claims = Vec::new();
     for (name, path) in segment::list(dir)? {
         survey.named = survey.named.max(name);
         let segment = Arc::new(Segment::open(&path, open)?);

@@ -172,7 +172,8 @@ fn append_callbacks_run_in_order_and_only_once_the_write_is_durable() {
         let order = Arc::new(Mutex::new(Vec::new()));
         for index in 0..20 {
             for (n, shard) in shards.iter().enumerate() {
-                let (order, seen) = (Arc::clone(&order), shard.clone());
+                let order = Arc::clone(&order);
+                let seen = shard.clone();
                 let done = Box::new(move |result: Result<(), Error>| {
                     result.unwrap();
                     assert!(seen.durable().unwrap().index >= index);
@@ -247,7 +248,8 @@ fn size_based_purge_retains_the_requested_bytes_rounded_up_to_whole_entries() {
 
 fn small(max_bytes: u64, fatal: crate::OnFatal) -> LogOptions {
     let segment = SegmentSize { min_bytes: 64 << 10, max_bytes: 256 << 10 };
-    let (tail_bytes, batch_bytes) = (0, 1 << 15);
+    let tail_bytes = 0;
+    let batch_bytes = 1 << 15;
     LogOptions { max_bytes, segment, tail_bytes, batch_bytes, on_fatal: fatal, ..LogOptions::default() }
 }
 
@@ -260,7 +262,8 @@ fn files(dir: &DataDir) -> u64 {
 fn purged_segments_are_reused_and_surplus_ones_deleted() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
-        let (dir, (fatal, count)) = (member(tmp.path()), counting());
+        let dir = member(tmp.path());
+        let (fatal, count) = counting();
         let log = Log::open(&dir, small(1 << 30, fatal), &runner(true)).unwrap();
         let shard = log.shard(0).unwrap();
         let mut most = 0;
@@ -358,7 +361,8 @@ fn joining_a_disk_task_waits_for_it_to_finish() {
     runtime().block_on(async {
         for runner in [Arc::new(Threads) as Arc<dyn DiskRunner>, Arc::new(Inline)] {
             let ran = Arc::new(AtomicUsize::new(0));
-            let (seen, pausing) = (Arc::clone(&ran), Arc::clone(&runner));
+            let seen = Arc::clone(&ran);
+            let pausing = Arc::clone(&runner);
             let actor = async move {
                 pausing.pause(Duration::from_millis(2)).await;
                 seen.fetch_add(1, Ordering::SeqCst);

@@ -64,7 +64,8 @@ impl<'a> Work<'a> {
     fn append(&mut self, shard: &Arc<Shard>, records: &'a [Record]) -> Result<(), Error> {
         for record in records {
             let touched = self.touch(shard);
-            let (head, index) = (&mut touched.head, record.id.index);
+            let head = &mut touched.head;
+            let index = record.id.index;
             if head.next().is_some_and(|next| next != index) {
                 let what = format!("it does not directly follow the last entry, {:?}", head.last);
                 return Err(damaged(shard.id, index, what));
@@ -73,7 +74,8 @@ impl<'a> Work<'a> {
                 head.start = index;
             }
             let (header, checksum) = record::header(shard.id, record, head.last_sum);
-            (head.last, head.last_sum) = (Some(record.id), checksum);
+            head.last = Some(record.id);
+            head.last_sum = checksum;
             touched.new.push((record.id, checksum));
             self.records.push((header, record));
             self.of.push((shard.id, checksum));
@@ -136,16 +138,20 @@ impl Touched {
         // Purged beyond its end, the log begins anew.
         let sum = if inside { self.sum_of(upto)? } else { 0 };
         let head = &mut self.head;
-        (head.purged, head.purged_sum, head.start) = (Some(upto), sum, upto.index + 1);
+        head.purged = Some(upto);
+        head.purged_sum = sum;
+        head.start = upto.index + 1;
         if head.last.is_none_or(|last| last.index <= upto.index) {
-            (head.last, head.last_sum) = (Some(upto), sum);
+            head.last = Some(upto);
+            head.last_sum = sum;
         }
         Ok(())
     }
 
     /// Only as far as the disk goes: after a crash, what is committed must be there to be applied.
     fn note_committed(&mut self) {
-        let (committed, head) = (self.shard.memory.read().committed, &mut self.head);
+        let committed = self.shard.memory.read().committed;
+        let head = &mut self.head;
         let within = |c: &LogId| Some(c.index) <= head.last.map(|l| l.index);
         head.committed = committed.filter(within).or_else(|| head.committed.filter(within));
     }

@@ -123,7 +123,8 @@ impl Writer {
     }
 
     fn next_batch(&mut self) -> Vec<Job> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         let jobs_max =
             if buggify("storage/writer/one_job") { 1 } else { self.core.options.batch_jobs.max(1) };
         while batch.len() < jobs_max
@@ -143,7 +144,8 @@ impl Writer {
         if buggify("storage/writer/late_write") {
             self.runner.pause(LATE).await;
         }
-        let (began, appends) = (Instant::now(), batch.iter().filter(|job| job.bytes() > 0).count() as u64);
+        let began = Instant::now();
+        let appends = batch.iter().filter(|job| job.bytes() > 0).count() as u64;
         while let Err(failure) = self.transact(&batch) {
             let is_believed = match failure {
                 Failure::Fatal(_) => planted(Bug::SyncErrorIgnored),
@@ -204,7 +206,8 @@ impl Writer {
 
     /// Writes the heads again.
     fn seal(&mut self) -> Result<(), Failure> {
-        let (shards, mut work) = (self.shards(), Work::default());
+        let shards = self.shards();
+        let mut work = Work::default();
         shards.iter().for_each(|shard| _ = work.touch(shard));
         self.put(&mut work)?;
         self.sealed = true;
@@ -244,12 +247,14 @@ impl Writer {
         self.core.room.retry.relieved(&self.files.dir);
         let mut written: BTreeMap<ShardId, Vec<(LogId, Place)>> = BTreeMap::new();
         for ((offset, (shard, checksum)), (_, record)) in places.iter().zip(&work.of).zip(&work.records) {
-            let (at, bytes) = (at as u32 + *offset as u32, record::encoded_bytes(record) as u32);
+            let at = at as u32 + *offset as u32;
+            let bytes = record::encoded_bytes(record) as u32;
             let place = Place { segment, at, bytes, checksum: *checksum };
             written.entry(*shard).or_default().push((record.id, place));
         }
         for (id, touched) in &work.touched {
-            let (shard, head) = (&touched.shard, touched.head);
+            let shard = &touched.shard;
+            let head = touched.head;
             let new = written.remove(id).unwrap_or_default();
             *shard.head.lock() = head;
             shard.memory.write().flushed(&head, new, self.core.options.tail_bytes);

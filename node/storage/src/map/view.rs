@@ -35,7 +35,8 @@ impl Map {
         bytes_max: u64,
         mut each: impl FnMut(&[u8], &[u8]) -> Result<(), Error>,
     ) -> Result<u64, Error> {
-        let (view, start) = (self.view()?, after.clone());
+        let view = self.view()?;
+        let start = after.clone();
         let failed = |e: heed::Error| Error::lmdb("reading", &self.path, &e);
         let from = if start.is_empty() { Unbounded } else { Excluded(&start[..]) };
         let mut bytes = 0;

@@ -64,7 +64,8 @@ impl Flusher {
     /// Puts it in the place of the state. Until it has its name the state is as it was.
     pub(super) async fn install(&mut self, number: u64, last: Last) -> Result<(), Error> {
         let mut fresh = self.take(number)?;
-        let (shard, early) = (self.core.shard, planted(Bug::SwitchBeforeRows));
+        let shard = self.core.shard;
+        let early = planted(Bug::SwitchBeforeRows);
         // Raft's own task waits for this, and an error would be its end.
         let written = async {
             if !early {

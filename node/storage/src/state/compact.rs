@@ -36,7 +36,8 @@ impl Part {
 
 impl Flusher {
     pub(super) async fn compact(&mut self) -> Result<(), Error> {
-        let (old, refused) = (self.core.map(), |why: String| Error::NotCompacted { why });
+        let old = self.core.map();
+        let refused = |why: String| Error::NotCompacted { why };
         if self.fresh.is_some() {
             return Err(refused("it is receiving a snapshot, which also compacts the state".into()));
         }

@@ -45,7 +45,8 @@ mod tests {
 
     #[test]
     fn cached_block_is_not_decompressed_again_until_evicted() {
-        let (cache, calls) = (Decompressed::default(), Cell::new(0));
+        let cache = Decompressed::default();
+        let calls = Cell::new(0);
         let calls_after = |block: u8| {
             let decompress = || {
                 calls.set(calls.get() + 1);

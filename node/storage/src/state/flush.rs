@@ -102,7 +102,8 @@ impl Flusher {
 
     fn transact(&self, overlay: &Overlay, stands_for: &Applied) -> Result<(), Failure> {
         let shard = self.core.shard;
-        let (mut disk_rows, mut needed) = (0, Needed::default());
+        let mut disk_rows = 0;
+        let mut needed = Needed::default();
         let before = self.core.levels.read_recursive().needed.bytes;
         self.core.map().foresee(overlay.cost())?;
         let mut fill = |map: &Map, txn: &mut heed::RwTxn| {
@@ -179,7 +180,8 @@ impl Flusher {
 
     /// [`Bug::AppliedAheadOfRows`] and [`Bug::HalfAFlush`]: something of a flush, ahead of the rest.
     fn transact_in_part(&self, overlay: &Overlay, stands_for: &Applied) {
-        let (shard, half) = (self.core.shard, overlay.iter().count() / 2);
+        let shard = self.core.shard;
+        let half = overlay.iter().count() / 2;
         let mut fill = |map: &Map, txn: &mut heed::RwTxn| match planted(Bug::HalfAFlush) {
             true => put_rows(shard, map, txn, overlay.iter().take(half), 0).map(drop),
             false => Ok(applied::save(map, txn, stands_for)?),

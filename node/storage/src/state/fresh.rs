@@ -114,7 +114,8 @@ impl Fresh {
 
     /// The switch on disk. Returns the environment as it is used from then on, and how many rows it has.
     pub fn settle(self, core: &Core) -> Result<(Map, u64), Error> {
-        let (from, to) = (self.map.path().to_owned(), core.dir.state_path(core.shard, self.generation));
+        let from = self.map.path().to_owned();
+        let to = core.dir.state_path(core.shard, self.generation);
         drop(self.map);
         map::give_name(&from, &to)?;
         Ok((Map::open(&to, &core.dir.owner()?, core.options.map, &core.runner)?, self.rows))
@@ -145,7 +146,8 @@ impl Fresh {
 
 /// Writes the rows of a chunk, which was checked; returns how many there are.
 fn put_rows(shard: ShardId, map: &Map, txn: &mut RwTxn, chunk: &[u8]) -> Result<u64, Fault> {
-    let (mut lmdb, mut stored) = (None, Vec::new());
+    let mut lmdb = None;
+    let mut stored = Vec::new();
     let rows = chunk::rows(shard, chunk, |key, value| {
         if planted(Bug::ReceiptsNotInstalled) && key.first() == Some(&(Table::ProducerRun as u8)) {
             return Ok(());

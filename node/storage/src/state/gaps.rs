@@ -36,14 +36,16 @@ impl Gaps {
         if dead < DEAD_MIN || from >= to {
             return;
         }
-        let (mut from, mut to) = (Key::new(from), Key::new(to));
+        let mut from = Key::new(from);
+        let mut to = Key::new(to);
         // Those that it touches become one with it.
         while let Some((other, end)) = self.0.range(..=&to).next_back()
             && *end >= from
         {
             let other = other.clone();
             if let Some(end) = self.0.remove(&other) {
-                (from, to) = (from.min(other), to.max(end));
+                from = from.min(other);
+                to = to.max(end);
             }
         }
         if self.0.len() >= GAPS_MAX {
@@ -56,7 +58,8 @@ impl Gaps {
     pub fn end_at(&mut self, key: &[u8]) {
         let key = Key::new(key);
         let Some((from, to)) = self.0.range(..=&key).next_back().filter(|(_, to)| key < **to) else { return };
-        let (from, to) = (from.clone(), to.clone());
+        let from = from.clone();
+        let to = to.clone();
         self.0.remove(&from);
         let next = next_to(&key);
         if from < key {
@@ -116,7 +119,9 @@ mod tests {
     proptest! {
         #[test]
         fn cache_of_empty_key_ranges_never_hides_an_existing_row(ops in ops()) {
-            let (mut gaps, mut rows, mut gone) = (Gaps::default(), BTreeSet::new(), BTreeSet::new());
+            let mut gaps = Gaps::default();
+            let mut rows = BTreeSet::new();
+            let mut gone = BTreeSet::new();
             for op in ops {
                 match op {
                     Op::Put(key) => {

@@ -49,7 +49,8 @@ impl Place {
 
     /// The value in its record's payload.
     pub fn of(self, payload: &Bytes) -> Option<Bytes> {
-        let (from, len) = (self.offset as usize, self.len as usize);
+        let from = self.offset as usize;
+        let len = self.len as usize;
         (from + len <= payload.len()).then(|| payload.slice(from..from + len))
     }
 }
@@ -65,7 +66,8 @@ impl Entry {
     pub fn place(&self, key: &[u8], value: &Bytes) -> Option<Place> {
         let offset = (value.as_ptr() as usize).checked_sub(self.payload.as_ptr() as usize)?;
         let inside = offset + value.len() <= self.payload.len();
-        let (offset, len) = (u32::try_from(offset).ok()?, u32::try_from(value.len()).ok()?);
+        let offset = u32::try_from(offset).ok()?;
+        let len = u32::try_from(value.len()).ok()?;
         let stays =
             inside && is_body(key) && (value.len() >= BYTES_MIN || buggify("storage/in_log/short_too"));
         stays.then_some(Place { index: self.index, offset, len })
@@ -88,7 +90,8 @@ pub(crate) struct Needed {
 
 /// Reads, and checks, what the rows on disk need, which must be in the log.
 pub(crate) fn load(map: &Map, txn: &RoTxn, log: &ShardLog) -> Result<Needed, Error> {
-    let (mut needed, mut last) = (Needed::default(), None);
+    let mut needed = Needed::default();
+    let mut last = None;
     for row in map.in_log.iter(txn).map_err(|e| failed(map, &e))? {
         let (key, value) = row.map_err(|e| failed(map, &e))?;
         let (index, _, len) = parse(map, key, value)?;
@@ -96,7 +99,8 @@ pub(crate) fn load(map: &Map, txn: &RoTxn, log: &ShardLog) -> Result<Needed, Err
         needed.bytes += u64::from(len);
         last = Some(index);
     }
-    let (first, end) = (log.first(), log.last().map_or(0, |id| id.index + 1));
+    let first = log.first();
+    let end = log.last().map_or(0, |id| id.index + 1);
     if needed.from.is_some_and(|from| from < first) || last.is_some_and(|last| last >= end) {
         let what =
             format!("it needs log entries {:?} to {last:?}, but the log has {first} to {end}", needed.from);
@@ -119,7 +123,8 @@ pub(crate) fn oldest(
     upto: u64,
     max_bytes: u64,
 ) -> Result<Vec<(u64, Vec<u8>)>, Error> {
-    let (mut rows, mut bytes) = (Vec::new(), 0);
+    let mut rows = Vec::new();
+    let mut bytes = 0;
     for row in map.in_log.iter(txn).map_err(|e| failed(map, &e))? {
         let (key, value) = row.map_err(|e| failed(map, &e))?;
         let (index, key, len) = parse(map, key, value)?;

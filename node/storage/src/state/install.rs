@@ -83,7 +83,8 @@ impl Installer {
         if self.group_bytes < GROUP_BYTES {
             return Ok(());
         }
-        let (number, group) = (self.number, self.take_group());
+        let number = self.number;
+        let group = self.take_group();
         self.ask(|done| Job::Rows { number, group, done }).await
     }
 
@@ -140,7 +141,8 @@ impl Arrived {
     pub async fn install(self, applied: LogId, membership: Bytes) -> Result<(), Error> {
         let Self(mut installer) = self;
         let applied = Applied { last: Some(applied), membership };
-        let (number, rows) = (installer.number, installer.rows);
+        let number = installer.number;
+        let rows = installer.rows;
         let last = Last { group: installer.take_group(), rows, applied };
         installer.ask(|done| Job::Install { number, last, done }).await
     }

@@ -51,7 +51,8 @@ impl Node {
 /// An installer that has all of it, and how many rows that are.
 async fn arrived(from: &State, to: &State) -> (Installer, u64, LogId) {
     let mut snapshot = from.snapshot().await.unwrap();
-    let (mut installer, mut rows) = (to.install(snapshot.bytes()).await.unwrap(), 0);
+    let mut installer = to.install(snapshot.bytes()).await.unwrap();
+    let mut rows = 0;
     while let Some(chunk) = snapshot.next_chunk().unwrap() {
         installer.chunk(chunk.bytes).await.unwrap();
         rows += chunk.rows;
@@ -62,7 +63,8 @@ async fn arrived(from: &State, to: &State) -> (Installer, u64, LogId) {
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
-        let (path, to) = (entry.as_ref().unwrap().path(), to.join(entry.unwrap().file_name()));
+        let path = entry.as_ref().unwrap().path();
+        let to = to.join(entry.unwrap().file_name());
         if path.is_dir() {
             copy(&path, &to);
         } else if !["LOCK", "lock.mdb"].contains(&path.file_name().unwrap().to_str().unwrap()) {
@@ -85,9 +87,11 @@ async fn found_in(dir: &Path) -> (Rows, Option<LogId>, Vec<String>) {
 #[test]
 fn snapshot_install_is_atomic_across_crashes() {
     runtime().block_on(async {
-        let (from, to) = (Node::of(400), Node::of(3));
+        let from = Node::of(400);
+        let to = Node::of(3);
         to.state.flush().await.unwrap();
-        let (before, after) = (all(&to.state.read()), all(&from.state.read()));
+        let before = all(&to.state.read());
+        let after = all(&from.state.read());
         let crash = |name: &str| {
             let copied = to.dir.path().parent().unwrap().join(format!("{name}-{}", std::process::id()));
             copy(to.dir.path(), &copied);
@@ -105,7 +109,8 @@ fn snapshot_install_is_atomic_across_crashes() {
         assert_eq!((to.states(), all(&to.state.read())), (vec!["state-0.1".to_owned()], after.clone()));
         let done = crash("done");
         // It has its name, and the one before it is still there, or a part of that.
-        let (both, half) = (crash("both"), crash("half"));
+        let both = crash("both");
+        let half = crash("half");
         copy(&old, &both.join("state-0"));
         fs::create_dir(half.join("state-0")).unwrap();
         assert_eq!(found_in(&arriving).await, (before, Some(id(1, 2)), vec!["state-0".into()]));
@@ -123,7 +128,8 @@ fn snapshot_install_is_atomic_across_crashes() {
 #[test]
 fn outgoing_snapshot_is_unaffected_by_snapshots_installed_meanwhile() {
     runtime().block_on(async {
-        let (from, to) = (Node::of(30), Node::of(3));
+        let from = Node::of(30);
+        let to = Node::of(3);
         let mut sent = to.state.snapshot().await.unwrap();
         for generation in 1..4 {
             let next = 30 + generation;
@@ -155,7 +161,8 @@ fn outgoing_snapshot_is_unaffected_by_snapshots_installed_meanwhile() {
 #[test]
 fn abandoned_or_superseded_incoming_snapshot_is_cleaned_up() {
     runtime().block_on(async {
-        let (from, to) = (Node::of(300), Node::of(3));
+        let from = Node::of(300);
+        let to = Node::of(3);
         drop(arrived(&from.state, &to.state).await.0);
         to.settled().await;
         assert_eq!(to.states(), ["state-0"]);
@@ -173,7 +180,8 @@ fn abandoned_or_superseded_incoming_snapshot_is_cleaned_up() {
 #[test]
 fn incoming_snapshot_is_rejected_while_another_snapshot_awaits_installation() {
     runtime().block_on(async {
-        let (from, to) = (Node::of(3), Node::new(3, StateOptions::default(), &runner(false)));
+        let from = Node::of(3);
+        let to = Node::new(3, StateOptions::default(), &runner(false));
         let (replaced, ..) = arrived(&from.state, &to.state).await;
         let (installer, rows, last) = arrived(&from.state, &to.state).await;
         let ignored = installer.end(rows).await.unwrap();
@@ -193,7 +201,8 @@ fn incoming_snapshot_is_rejected_while_another_snapshot_awaits_installation() {
 #[test]
 fn finishing_an_incoming_snapshot_reports_earlier_background_write_errors() {
     runtime().block_on(async {
-        let (from, to) = (Node::of(300), Node::new(3, StateOptions::default(), &runner(false)));
+        let from = Node::of(300);
+        let to = Node::new(3, StateOptions::default(), &runner(false));
         let mut replaced = to.state.install(0).await.unwrap();
         let _other = to.state.install(0).await.unwrap();
         let mut snapshot = from.state.snapshot().await.unwrap();
@@ -221,7 +230,8 @@ fn snapshot_without_disk_space_is_rejected_and_the_state_stays_usable() {
         // The map meets its maximum while it arrives.
         let map = MapSize { initial_bytes: 1 << 17, max_bytes: 1 << 22 };
         let options = StateOptions { map, ..StateOptions::default() };
-        let (from, to) = (Node::of(400), Node::new(3, options, &runner(true)));
+        let from = Node::of(400);
+        let to = Node::new(3, options, &runner(true));
         let before = all(&to.state.read());
         let mut snapshot = from.state.snapshot().await.unwrap();
         assert!(to.state.install(snapshot.bytes()).await.is_err(), "by what it is announced to take");
@@ -246,7 +256,8 @@ fn memory_map_grows_while_receiving_a_snapshot() {
     runtime().block_on(async {
         let map = MapSize { initial_bytes: 1 << 17, max_bytes: 1 << 27 };
         let options = StateOptions { map, ..StateOptions::default() };
-        let (from, to) = (Node::of(1000), Node::new(3, options, &runner(true)));
+        let from = Node::of(1000);
+        let to = Node::new(3, options, &runner(true));
         transfer(&from.state, &to.state).await;
         assert_eq!(all(&to.state.read()), all(&from.state.read()));
         assert!(to.state.quota().used_bytes > 16 << 20);

@@ -24,7 +24,8 @@ enum Whole {
 
 impl Key {
     pub fn new(bytes: &[u8]) -> Self {
-        let (mut head, len) = ([0; HEAD_BYTES], bytes.len().min(HEAD_BYTES));
+        let mut head = [0; HEAD_BYTES];
+        let len = bytes.len().min(HEAD_BYTES);
         head[..len].copy_from_slice(&bytes[..len]);
         Self {
             head,
@@ -48,7 +49,8 @@ impl Ord for Key {
     #[inline(always)]
     fn cmp(&self, other: &Self) -> Ordering {
         for (own, other) in self.head.as_chunks().0.iter().zip(other.head.as_chunks().0) {
-            let (own, other) = (u64::from_be_bytes(*own), u64::from_be_bytes(*other));
+            let own = u64::from_be_bytes(*own);
+            let other = u64::from_be_bytes(*other);
             if own != other {
                 return own.cmp(&other);
             }

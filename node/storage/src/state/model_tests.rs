@@ -53,7 +53,8 @@ async fn apply(
     commit: bool,
 ) -> Option<Rows> {
     state.ready().await;
-    let (before, mut next) = (shard.last(), now.clone());
+    let before = shard.last();
+    let mut next = now.clone();
     let entry = entry(index, &changes);
     shard.append(vec![entry.clone()], Box::new(|r| r.unwrap())).unwrap();
     let mut writer = state.write_entry(index, &entry.payload);

@@ -142,7 +142,8 @@ impl Snapshot {
 
     /// Has a disk actor read the chunks, one ahead of whoever takes them: cold pages hold up no other task.
     pub fn read_ahead(mut self) -> Chunks {
-        let (runner, (sender, read)) = (Arc::clone(&self.core.runner), mpsc::channel(1));
+        let runner = Arc::clone(&self.core.runner);
+        let (sender, read) = mpsc::channel(1);
         let (passes, mut further) = mpsc::channel(1);
         let actor = async move {
             self.read_into(sender).await;

@@ -25,7 +25,8 @@ pub(super) fn open(dir: &DataDir, log: &ShardLog, threads: bool, flush_bytes: u6
 
 /// All rows, by the reads that a machine has.
 pub(super) fn all(reader: &impl Read) -> Rows {
-    let (mut rows, mut from) = (Rows::new(), vec![0]);
+    let mut rows = Rows::new();
+    let mut from = vec![0];
     while let Some((key, value)) = reader.first(&from, END).unwrap() {
         assert_eq!(reader.get(&key).unwrap().as_ref(), Some(&value));
         from = [&key[..], &[0]].concat();
@@ -39,7 +40,8 @@ pub(super) fn check(reader: &impl Read, model: &Rows) {
     let first = |from: &[u8], to: &[u8]| model.range(from.to_vec()..to.to_vec()).next().map(own);
     let last = |from: &[u8], to: &[u8]| model.range(from.to_vec()..to.to_vec()).next_back().map(own);
     for at in 0..12u8 {
-        let (from, to) = (vec![at], vec![at + at % 5]);
+        let from = vec![at];
+        let to = vec![at + at % 5];
         assert_eq!(reader.first(&from, &to).unwrap(), first(&from, &to));
         assert_eq!(reader.last(&from, &to).unwrap(), last(&from, &to));
         assert_eq!(reader.last(&[0], &to).unwrap(), last(&[0], &to));
@@ -67,7 +69,8 @@ pub(super) fn entry(index: u64, changes: &[(u8, Option<usize>)]) -> Record {
 
 pub(super) async fn transfer(from: &State, to: &State) {
     let mut snapshot = from.snapshot().await.unwrap();
-    let (mut installer, mut rows) = (to.install(0).await.unwrap(), 0);
+    let mut installer = to.install(0).await.unwrap();
+    let mut rows = 0;
     while let Some(chunk) = snapshot.next_chunk().unwrap() {
         installer.chunk(chunk.bytes).await.unwrap();
         rows += chunk.rows;
@@ -193,9 +196,12 @@ fn state_writes_wait_for_a_flush_when_the_write_buffers_are_full() {
 #[test]
 fn a_damaged_or_incomplete_snapshot_changes_nothing() {
     runtime().block_on(async {
-        let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (from_dir, to_dir) = (member(one.path()), member(two.path()));
-        let (from_log, to_log) = (open_log(&from_dir, true), open_log(&to_dir, true));
+        let one = tempfile::tempdir().unwrap();
+        let two = tempfile::tempdir().unwrap();
+        let from_dir = member(one.path());
+        let to_dir = member(two.path());
+        let from_log = open_log(&from_dir, true);
+        let to_log = open_log(&to_dir, true);
         let from_shard = from_log.shard(0).unwrap();
         let from = open(&from_dir, &from_shard, true, 1 << 20);
         let to = open(&to_dir, &to_log.shard(0).unwrap(), true, 1 << 20);
@@ -235,7 +241,8 @@ fn reading_a_corrupt_row_is_a_fatal_error() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
-        let (log, (on_fatal, count)) = (open_log(&dir, true), counting());
+        let log = open_log(&dir, true);
+        let (on_fatal, count) = counting();
         let shard = log.shard(0).unwrap();
         let options = StateOptions { on_fatal, ..StateOptions::default() };
         let state = State::open(&dir, &shard, options, &runner(true)).unwrap();
@@ -440,7 +447,8 @@ fn message_bodies_stay_in_the_log_while_the_state_database_is_full() {
             writer.put(&body(index), payload).unwrap();
             writer.commit(id(1, index), None).unwrap();
         }
-        let (owed, quota) = (state.quota().owed_bytes, state.quota());
+        let owed = state.quota().owed_bytes;
+        let quota = state.quota();
         assert!(owed > 16_000_000 && !quota.admits(0), "{quota:?}");
         state.flush().await.unwrap();
         tokio::time::timeout(Duration::from_secs(20), state.bring_in(159)).await.unwrap().unwrap();

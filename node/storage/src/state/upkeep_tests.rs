@@ -16,7 +16,8 @@ const ROW: u8 = Table::Queue as u8;
 
 /// An entry that puts its payload under a key, or deletes the key if there is none.
 fn apply(log: &ShardLog, state: &State, key: &[u8], payload: &[u8]) {
-    let (index, payload) = (log.last().map_or(0, |id| id.index + 1), Bytes::copy_from_slice(payload));
+    let index = log.last().map_or(0, |id| id.index + 1);
+    let payload = Bytes::copy_from_slice(payload);
     log.append(vec![Record { payload: payload.clone(), ..record(1, index, 0) }], Box::new(drop)).unwrap();
     let mut writer = state.write_entry(index, &payload);
     if payload.is_empty() { writer.delete(key) } else { writer.put(key, payload) }.unwrap();
@@ -35,7 +36,8 @@ fn compaction_releases_free_pages_and_preserves_data() {
         (0..200).for_each(|n| apply(&shard, &state, &[ROW, n], &vec![n; 100_000]));
         state.flush().await.unwrap();
         (50..200).for_each(|n| apply(&shard, &state, &[ROW, n], b""));
-        let (rows, before) = (all(&state.read()), state.file_bytes());
+        let rows = all(&state.read());
+        let before = state.file_bytes();
         let mut snapshot = state.snapshot().await.unwrap();
         state.compact().await.unwrap();
         assert!(state.file_bytes() < before / 3, "{} of {before}", state.file_bytes());
@@ -89,7 +91,8 @@ fn scrub_finds_corruption_in_unread_data() {
             let tmp = tempfile::tempdir().unwrap();
             let dir = member(tmp.path());
             let log = open_log(&dir, true);
-            let (shard, (on_fatal, ended)) = (log.shard(0).unwrap(), counting());
+            let shard = log.shard(0).unwrap();
+            let (on_fatal, ended) = counting();
             let options = StateOptions { on_fatal, ..StateOptions::default() };
             let state = State::open(&dir, &shard, options, &runner(true)).unwrap();
             (0..30).for_each(|n| apply(&shard, &state, &[ROW, n], &vec![n; 100_000]));

@@ -8,7 +8,8 @@ type Outcome = Result<(), Box<dyn std::error::Error>>;
 #[tokio::test]
 async fn an_idle_consumer_learns_that_its_subscription_was_deleted() -> Outcome {
     let cluster = TestCluster::start().await;
-    let (client, settings) = (cluster.client(), SubscriptionSettings::default());
+    let client = cluster.client();
+    let settings = SubscriptionSettings::default();
     client.queues().create("q", settings.clone()).await?;
     client.subscriptions("q").create("s", &settings, Start::Earliest).await?;
     let mut consumer = client.queue::<u32>("q").consumer().subscription("s").attach().await?;

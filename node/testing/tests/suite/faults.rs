@@ -40,13 +40,15 @@ async fn killed_leader_is_replaced_and_rejoins_with_its_data() {
 async fn advanced_test_clock_survives_a_node_restart() {
     let cluster = TestCluster::start().await;
     publish(&cluster.client(), 1).await;
-    let (before, day) = (cluster.now(), Duration::from_secs(24 * 3600));
+    let before = cluster.now();
+    let day = Duration::from_secs(24 * 3600);
     cluster.advance(day).await;
     assert_eq!(cluster.kill_leader().await, "n1");
     publish(&cluster.client(), 2).await;
     let orders = cluster.client().queue::<u32>("orders");
     let mut consumer = orders.consumer().attach().await.unwrap();
-    let (first, second) = (consumer.next().await.unwrap().unwrap(), consumer.next().await.unwrap().unwrap());
+    let first = consumer.next().await.unwrap().unwrap();
+    let second = consumer.next().await.unwrap().unwrap();
     let days =
         Duration::from_millis(second.published_at_ms - first.published_at_ms).as_secs() / day.as_secs();
     assert!(days == 1 && cluster.now() >= before + day, "{first:?} {second:?}");

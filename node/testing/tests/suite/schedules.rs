@@ -33,7 +33,8 @@ async fn nightly_schedule_fires_daily_also_when_the_clock_advances_by_days() {
     for queue in ["all", "fresh"] {
         client.queues().create(queue, QueueSettings::default()).await.unwrap();
     }
-    let (all, fresh) = (client.queue::<String>("all"), client.queue::<String>("fresh"));
+    let all = client.queue::<String>("all");
+    let fresh = client.queue::<String>("fresh");
     let nightly = Cron::new("0 2 * * *").time_zone("Europe/Berlin");
     let mut next = client.schedules().put("all", &nightly, &all, "report").await.unwrap().next.unwrap();
     client.schedules().put("fresh", &nightly.clone().skip_missed(), &fresh, "report").await.unwrap();
@@ -94,8 +95,9 @@ async fn schedule_fires_once_per_due_time_across_leader_changes() {
     let cluster = TestCluster::of(3).await;
     let client = cluster.client();
     client.queues().create("q", QueueSettings::default()).await.unwrap();
-    let (schedules, queue, yearly) =
-        (client.schedules(), client.queue::<String>("q"), Cron::new("0 0 1 1 *"));
+    let schedules = client.schedules();
+    let queue = client.queue::<String>("q");
+    let yearly = Cron::new("0 0 1 1 *");
     for years in 1..=3 {
         // A program that restarts puts its schedule again, which changes nothing.
         let next = schedules.put("report", &yearly, &queue, "x").await.unwrap().next.unwrap();

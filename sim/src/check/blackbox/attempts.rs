@@ -16,7 +16,8 @@ use crate::history::How;
 const CHECK: &str = "B8-attempts";
 
 pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
-    let (tokens, parked) = (Tokens::of(queue), Parked::of(queue));
+    let tokens = Tokens::of(queue);
+    let parked = Parked::of(queue);
     let ends: BTreeMap<(u64, u64), How> = queue
         .settles
         .iter()

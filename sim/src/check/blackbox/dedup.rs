@@ -11,7 +11,8 @@ const CHECK: &str = "B3-dedup";
 pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
     let of_sends = queue.sends.iter().filter_map(|send| Some((send.body, send.position?, send.at)));
     let of_deliveries = queue.deliveries.iter().map(|row| (row.body, row.position, row.at));
-    let (mut positions, mut bodies) = (BTreeMap::new(), BTreeMap::new());
+    let mut positions = BTreeMap::new();
+    let mut bodies = BTreeMap::new();
     for (body, position, at) in of_sends.chain(of_deliveries) {
         let known = *positions.entry(body).or_insert(position);
         if known != position {

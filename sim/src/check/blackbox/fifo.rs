@@ -58,7 +58,8 @@ impl Counts {
     }
 
     fn below(&self, place: usize) -> u64 {
-        let (mut at, mut sum) = (place, 0);
+        let mut at = place;
+        let mut sum = 0;
         while at > 0 {
             sum += self.0[at];
             at -= at & at.wrapping_neg();

@@ -14,9 +14,11 @@ use crate::history::OpId;
 const CHECK: &str = "B6-one-holder";
 
 pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
-    let (mut leases, mut newest) = (BTreeMap::new(), BTreeMap::new());
+    let mut leases = BTreeMap::new();
+    let mut newest = BTreeMap::new();
     for delivery in &queue.deliveries {
-        let (token, position) = (delivery.token, delivery.position);
+        let token = delivery.token;
+        let position = delivery.position;
         let lease = *leases.entry(token).or_insert((position, delivery.who));
         if lease != (position, delivery.who) {
             let what = format!(

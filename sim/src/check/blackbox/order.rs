@@ -52,7 +52,8 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
     events.extend(queue.detached.iter().map(|(place, who)| (*place, Seen::Detached(*who))));
     events.sort_by_key(|(place, _)| *place);
 
-    let (mut acked, parked) = (Covered::default(), Parked::of(queue));
+    let mut acked = Covered::default();
+    let parked = Parked::of(queue);
     // What each consumer was handed, and up to where it or the acks leave no gap.
     let mut handed: BTreeMap<Who, (Covered, u64)> = BTreeMap::new();
     for (_, seen) in events {

@@ -106,7 +106,9 @@ mod tests {
     #[test]
     fn accepts_any_order_for_concurrent_sends_from_different_sessions() {
         let mut story = Story::default();
-        let (a, b, c) = (story.send(1, 7), story.send(2, 8), story.send(3, 9));
+        let a = story.send(1, 7);
+        let b = story.send(2, 8);
+        let c = story.send(3, 9);
         story.receipt(1, a, 3);
         story.receipt(2, b, 1);
         assert_eq!(story.found(check), Vec::<String>::new(), "2 may be the send that has no answer");
@@ -132,7 +134,8 @@ mod tests {
         assert!(story.found(check)[0].contains("over before it began"));
 
         let mut story = Story::default();
-        let (a, b) = (story.send(1, 7), story.send(1, 8));
+        let a = story.send(1, 7);
+        let b = story.send(1, 8);
         story.receipt(1, a, 2);
         story.receipt(1, b, 1);
         assert!(story.found(check)[0].contains("of the same session"));

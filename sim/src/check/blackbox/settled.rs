@@ -15,7 +15,8 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
     let mut acked: BTreeMap<u64, &Settle> = BTreeMap::new();
     let mut ended: BTreeMap<(u64, u64), &Settle> = BTreeMap::new();
     for settle in &happened {
-        let (position, token) = (settle.position, settle.token);
+        let position = settle.position;
+        let token = settle.token;
         if !matches!(settle.how, How::Extend(_))
             && let Some(first) = ended.insert((position, token), settle)
         {

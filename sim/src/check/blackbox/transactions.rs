@@ -23,7 +23,8 @@ pub(super) fn check(past: &Past<'_>, queues: &[QueuePast<'_>], report: &mut Repo
         known.insert(queue.name, (queue, bodies));
     }
     for transaction in past.transactions() {
-        let (done, undone) = (done(&transaction, &known), undone(&transaction, &known));
+        let done = done(&transaction, &known);
+        let undone = undone(&transaction, &known);
         if let (Some(done), Some(undone)) = (done, undone) {
             let what = format!("transaction #{}: {done}, and {undone}", transaction.op.0);
             report.safety("P6", CHECK, transaction.at, what);
@@ -98,7 +99,8 @@ fn not_published(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Optio
         let empty =
             queue.stats.iter().find(|(op, stat)| stat.length + stat.unseen == 0 && op.invoked > first.event);
         if let Some((op, _)) = empty {
-            let (name, body) = (&sent.queue, sent.body);
+            let name = &sent.queue;
+            let body = sent.body;
             return Some(format!("{name} was empty at #{} and body {body} had not come", op.id.0));
         }
     }

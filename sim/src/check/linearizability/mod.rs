@@ -189,7 +189,8 @@ impl<'a> Witness<'a, '_> {
     /// A delivery is a lease that an entry gave to this consumer and no other.
     fn delivered(&mut self, delivery: &Delivery<'_>) {
         self.checked.deliveries += 1;
-        let (queue, token) = (delivery.queue, delivery.token);
+        let queue = delivery.queue;
+        let token = delivery.token;
         let at = format!("{queue} {} (token {token})", delivery.position);
         let leases = self.facts.leases.get(&(queue.to_owned(), token)).map_or(&[][..], Vec::as_slice);
         let same = leases.iter().find(|lease| {

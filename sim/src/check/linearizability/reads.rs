@@ -111,7 +111,8 @@ fn same(asked: &Asked<'_>, naive: &Naive) -> Result<(), String> {
 fn same_kv(given: &Snapshot, expected: Option<&Kept>) -> Result<(), String> {
     let given = given.entries.iter().map(|entry| (entry.version, &entry.value, entry.expires_ms));
     let expected = expected.iter().map(|kept| (kept.version, &kept.value, kept.expires_ms.unwrap_or(0)));
-    let (given, expected): (Vec<_>, Vec<_>) = (given.collect(), expected.collect());
+    let given: Vec<_> = given.collect();
+    let expected: Vec<_> = expected.collect();
     if given == expected { Ok(()) } else { Err(format!("{given:?}, the model says {expected:?}")) }
 }
 
@@ -177,7 +178,8 @@ fn same_peek(
         next => all.partition_point(|row| row.position < next),
     };
     if given.messages.len() != end || end > count {
-        let (found, next) = (given.messages.len(), given.next_position);
+        let found = given.messages.len();
+        let next = given.next_position;
         return Err(format!("{found} messages and next {next}, the model has {end} of {} there", all.len()));
     }
     for (given, expected) in given.messages.iter().zip(&all) {

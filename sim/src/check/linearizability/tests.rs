@@ -147,7 +147,8 @@ impl Day {
     }
 
     fn create(&mut self) {
-        let (lease_ms, backoff_ms) = (300, BACKOFF_MS);
+        let lease_ms = 300;
+        let backoff_ms = BACKOFF_MS;
         let call = Call::CreateQueue { queue: "q".into(), total: true, lease_ms, backoff_ms };
         let settings = Settings {
             order: Order::Total.into(),
@@ -169,7 +170,8 @@ impl Day {
     }
 
     fn violations(&mut self) -> Vec<String> {
-        let (mut report, mut replay) = (Report::default(), Replay::default());
+        let mut report = Report::default();
+        let mut replay = Replay::default();
         replay.advance(&self.written.log, &mut report);
         assert_eq!(report.violations(), [], "the log itself is good");
         let past = Past::of(&self.story.events);
@@ -225,7 +227,9 @@ fn day() -> Day {
     let at = day.now();
     day.written.entry(at, vec![Op::Credit(credit)]);
     day.settle(2, 2, How::Release(None), Settling::Release);
-    let (stat, peek, shown) = (day.stat(), day.peek(), day.queue(1_000_001));
+    let stat = day.stat();
+    let peek = day.peek();
+    let shown = day.queue(1_000_001);
     day.story.stat(stat);
     day.story.did(9, Call::Peek { queue: "q".into(), from: 0, count: 1, state: None }, Answer::Peeked(peek));
     let show = QueueInfo { stat: Some(stat), ..shown.clone() };

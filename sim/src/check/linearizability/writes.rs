@@ -120,7 +120,8 @@ impl<'a> Witness<'a, '_> {
         if let Some(index) = fitting.iter().find(|index| **index > floor) {
             return Some(*index);
         }
-        let (id, call) = (op.id.0, op.call);
+        let id = op.id.0;
+        let call = op.call;
         if let Some(index) = fitting.first() {
             let what = format!("#{id} {call:?} is entry {index}, and {floor} was over before it began");
             self.report.safety("P2", ORDER, at, what);
@@ -194,7 +195,8 @@ impl<'a> Witness<'a, '_> {
                 self.report.safety("P5", ONCE, at, what);
             }
             if let Some(row) = strange {
-                let (index, outcome) = (row.index, row.outcome);
+                let index = row.index;
+                let outcome = row.outcome;
                 let what = format!("entry {index} says {outcome:?} of body {body}: another message is there");
                 self.report.safety("P5", ONCE, at, what);
             }

@@ -67,11 +67,13 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
 }
 
 fn start(stage: &mut Stage, progress: &Rc<Progress>) {
-    let (host, books, progress) =
-        (Rc::clone(&stage.world.clients[OPERATOR]), Rc::clone(&stage.books), Rc::clone(progress));
+    let host = Rc::clone(&stage.world.clients[OPERATOR]);
+    let books = Rc::clone(&stage.books);
+    let progress = Rc::clone(progress);
     stage.assign(OPERATOR, move |_| {
         let gateway = Gateway::new(Config::default(), Arc::new(Seeded::new(host.rng())), host.builders());
-        let (books, progress) = (Rc::clone(&books), Rc::clone(&progress));
+        let books = Rc::clone(&books);
+        let progress = Rc::clone(&progress);
         async move {
             let ended =
                 futures::future::try_join(publish(&gateway, &progress), relay(&gateway, &progress)).await;
@@ -101,7 +103,8 @@ async fn connect(gateway: &Gateway) -> Outcome<Peer> {
 async fn publish(gateway: &Gateway, progress: &Progress) -> Outcome {
     let mut peer = connect(gateway).await?;
     peer.call(&method!(Confirm, confirm::Select { nowait: false })).await?;
-    let (before, mut answered) = (progress.sent.get(), progress.sent.get());
+    let before = progress.sent.get();
+    let mut answered = progress.sent.get();
     loop {
         while progress.sent.get() < progress.goal.get().min(answered + 2) {
             progress.sent.update(|sent| sent + 1);
@@ -125,7 +128,8 @@ async fn relay(gateway: &Gateway, progress: &Progress) -> Outcome {
     peer.call(&method!(Basic, basic::Qos { prefetch_count: 4, global: false })).await?;
     peer.call(&method!(Tx, tx::Select {})).await?;
     peer.call(&method!(Basic, basic::Consume { queue: IN.into(), ..Default::default() })).await?;
-    let (mut delivery_tag, mut committing) = (0, Vec::new());
+    let mut delivery_tag = 0;
+    let mut committing = Vec::new();
     loop {
         match peer.next().await? {
             Frame::Method(AMQPClass::Basic(basic::AMQPMethod::Deliver(it)), _) => {

@@ -21,7 +21,8 @@ impl Peer {
         let (io, served) = tokio::io::duplex(1 << 16);
         gateway.serve(Box::new(served));
         let mut peer = Self { io, received: BytesMut::new(), unsent: frame::PROTOCOL_HEADER.into() };
-        let (mechanism, response) = ("PLAIN".into(), "\0guest\0guest".into());
+        let mechanism = "PLAIN".into();
+        let response = "\0guest\0guest".into();
         for method in [
             method!(Connection, connection::StartOk { mechanism, response, ..Default::default() }),
             method!(Connection, connection::TuneOk { channel_max: 0, frame_max: 0, heartbeat: 0 }),
@@ -44,7 +45,8 @@ impl Peer {
     }
 
     pub(super) fn publish(&mut self, key: &str, number: u64) {
-        let (exchange, routing_key) = ("amq.topic".into(), key.into());
+        let exchange = "amq.topic".into();
+        let routing_key = key.into();
         self.send(&method!(
             Basic,
             basic::Publish { exchange, routing_key, mandatory: false, immediate: false }

@@ -39,7 +39,8 @@ pub(super) fn declare(stage: &mut Stage) -> Outcome {
     stage.ask("declare the routes by key", move |root| {
         let watcher = host.connect_with(ms(5000), Seeded::new(host.rng()), WATCHER).expect("valid settings");
         async move {
-            let (topology, mut options) = (root.topology(), QueueOptions::default());
+            let topology = root.topology();
+            let mut options = QueueOptions::default();
             options.dead_letter = Some(DeadLetter { exchange: "amq.topic".into(), routing_key: None });
             topology.declare_queue(SOURCE, limited(1, OnFull::DropOldest), options).await?;
             for queue in [EVEN, ODD, WATCHER] {

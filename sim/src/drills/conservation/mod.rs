@@ -38,13 +38,15 @@ const ROUNDS: u64 = 24;
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
     kafka::listen(stage)?;
-    let (ledger, producer) = (prepare(stage)?, kafka::declare(stage)?);
+    let ledger = prepare(stage)?;
+    let producer = kafka::declare(stage)?;
     let owner_leaves = stage.rng.below(ROUNDS / 2);
     stage.ask("delete a target", async |client| match client.queues().delete(FORWARDED).await {
         Err(error) if error.reason() == Some(&Reason::UnknownQueue) => Ok(()),
         deleted => deleted,
     })?;
-    let (next, mut confirmed) = (Rc::new(Cell::new(0)), BTreeSet::new());
+    let next = Rc::new(Cell::new(0));
+    let mut confirmed = BTreeSet::new();
     for round in 0..ROUNDS {
         confirmed.extend(publish(stage, &next)?);
         kafka::produce(stage, producer, round)?;
@@ -58,7 +60,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         }
         match stage.rng.below(8) {
             0 | 1 => {
-                let (queue, limit) = (*stage.rng.pick(&TARGETS), stage.rng.between(1, 3 * round + 2));
+                let queue = *stage.rng.pick(&TARGETS);
+                let limit = stage.rng.between(1, 3 * round + 2);
                 set_limit(stage, queue, limit)?;
                 set_limit(stage, kafka::TARGET, limit)?;
             }
@@ -67,7 +70,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
                 set_bound(stage, is_bound)?;
             }
             4 => {
-                let (leader, loss) = (stage.leader()?, *stage.rng.pick(&[Loss::Unsynced, Loss::Torn]));
+                let leader = stage.leader()?;
+                let loss = *stage.rng.pick(&[Loss::Unsynced, Loss::Torn]);
                 stage.world.crash(leader, loss);
                 stage.heal()?;
             }
@@ -114,9 +118,11 @@ fn prepare(stage: &mut Stage) -> Outcome<Rc<one_shot::Ledger>> {
     })?;
     by_key::declare(stage)?;
     stage.ask("create the queue for requests", one_shot::declare)?;
-    let (ledger, books) = (Rc::<one_shot::Ledger>::default(), Rc::clone(&stage.books));
-    let (own, nodes, host) =
-        (Rc::clone(&ledger), stage.world.nodes.clone(), Rc::clone(&stage.world.clients[LOAD]));
+    let ledger = Rc::<one_shot::Ledger>::default();
+    let books = Rc::clone(&stage.books);
+    let own = Rc::clone(&ledger);
+    let nodes = stage.world.nodes.clone();
+    let host = Rc::clone(&stage.world.clients[LOAD]);
     stage.world.kill_client(LOAD);
     stage.assign(LOAD, move |client| {
         let requests = Rc::clone(&own).work(nodes.clone(), host.rng());
@@ -160,7 +166,8 @@ async fn declare(root: Client, owner: Client) -> Result<(), Error> {
 
 /// Returns the confirmed numbers. An attempt with an unknown outcome is repeated with new ones.
 fn publish(stage: &mut Stage, next: &Rc<Cell<u64>>) -> Outcome<Range<u64>> {
-    let (next, count) = (Rc::clone(next), stage.rng.between(1, 5));
+    let next = Rc::clone(next);
+    let count = stage.rng.between(1, 5);
     stage.ask("publish", move |client| {
         let first = next.replace(next.get() + count);
         async move {

@@ -96,8 +96,9 @@ impl Ledger {
         });
         let mut response = response.await?;
         while response.has_remaining() {
-            let (number, first_position, first_token) =
-                (response.get_u64(), response.get_u64(), response.get_u64());
+            let number = response.get_u64();
+            let first_position = response.get_u64();
+            let first_token = response.get_u64();
             self.saw(number, first_position);
             if !acknowledges {
                 continue;
@@ -137,7 +138,8 @@ impl Ledger {
             self.saw(number, one.position);
             stored.insert(number);
         }
-        let (confirmed, acknowledged) = (self.confirmed.borrow(), self.acknowledged.borrow());
+        let confirmed = self.confirmed.borrow();
+        let acknowledged = self.acknowledged.borrow();
         if let Some(lost) = confirmed.iter().find(|it| !stored.contains(it) && !acknowledged.contains_key(it))
         {
             return Err(format!("request {lost} was confirmed, and is neither stored nor acknowledged"));

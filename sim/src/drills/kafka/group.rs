@@ -42,7 +42,8 @@ impl Member {
             .with_protocol_type("drill".into())
             .with_protocols(vec![JoinGroupRequestProtocol::default().with_name("only".into())]);
         let joined = peer.call(&join, 3, |it| it.error_code).await?;
-        let (id, generation) = (joined.member_id, joined.generation_id);
+        let id = joined.member_id;
+        let generation = joined.generation_id;
         let sync = SyncGroupRequest::default().with_group_id(group(GROUP)).with_member_id(id.clone());
         peer.call(&sync.with_generation_id(generation), 2, |it| it.error_code)
             .await

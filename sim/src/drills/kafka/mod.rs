@@ -125,7 +125,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     let history = start_load(stage);
     let compacts_from = stage.rng.below(3);
     for round in 0..3 {
-        let (node, goal) = (stage.any_node(), history.with(Fate::Committed).len() + 4);
+        let node = stage.any_node();
+        let goal = history.with(Fate::Committed).len() + 4;
         match stage.rng.below(3) {
             0 => stage.world.crash(node, Loss::Unsynced),
             1 => stage.fail_power_within(node, 40),
@@ -207,14 +208,17 @@ fn start_load(stage: &mut Stage) -> Rc<History> {
         has_ended,
         rng: stage.rng.fork().into(),
     });
-    let (own, host, books) =
-        (Rc::clone(&history), Rc::clone(&stage.world.clients[LOAD]), Rc::clone(&stage.books));
+    let own = Rc::clone(&history);
+    let host = Rc::clone(&stage.world.clients[LOAD]);
+    let books = Rc::clone(&stage.books);
     stage.add_load(move |operator| {
-        let (history, host, books) = (Rc::clone(&own), Rc::clone(&host), Rc::clone(&books));
+        let history = Rc::clone(&own);
+        let host = Rc::clone(&host);
+        let books = Rc::clone(&books);
         async move {
-            let (history, report) = (&*history, |done: Outcome| {
-                done.err().into_iter().for_each(|why| drop(books.broken.replace(Some(why))))
-            });
+            let history = &*history;
+            let report =
+                |done: Outcome| done.err().into_iter().for_each(|why| drop(books.broken.replace(Some(why))));
             let choose = || (!history.is_closed.get()).then(|| history.below(4) > 0);
             let writer = |nth| Writer { peer: Peer::new(&host), operator: &operator, history, nth };
             let transact = async |nth| report(writer(nth).run(choose).await.map_err(told));
@@ -261,7 +265,8 @@ fn check_group(stage: &mut Stage, first: Member) -> Outcome {
 fn check(stage: &mut Stage, history: &Rc<History>, is_whole: bool) -> Outcome {
     stage.wait(ms(500))?;
     let (logs, (start, plain), offsets) = ask(stage, "read everything", async |mut peer| {
-        let (mut logs, mut offsets) = (Vec::new(), Vec::new());
+        let mut logs = Vec::new();
+        let mut offsets = Vec::new();
         for place in PLACES {
             logs.push(peer.read_all(place, 0).await.map_err(told)?);
         }

@@ -104,7 +104,9 @@ impl Peer {
     }
 
     async fn exchange<R: Request>(&mut self, request: &R, version: i16) -> Option<R::Response> {
-        let (io, mut body, mut frame) = (self.open.get_mut(&self.node)?, BytesMut::new(), Vec::new());
+        let io = self.open.get_mut(&self.node)?;
+        let mut body = BytesMut::new();
+        let mut frame = Vec::new();
         let header = RequestHeader::default().with_request_api_key(R::KEY).with_request_api_version(version);
         header.encode(&mut body, R::header_version(version)).expect("a valid header");
         request.encode(&mut body, version).expect("a valid request");
@@ -185,8 +187,8 @@ impl Peer {
             value: Some(number.to_string().into()),
             headers: Default::default(),
         };
-        let (mut batch, options) =
-            (BytesMut::new(), RecordEncodeOptions { version: 2, compression: Compression::None });
+        let mut batch = BytesMut::new();
+        let options = RecordEncodeOptions { version: 2, compression: Compression::None };
         RecordBatchEncoder::encode(&mut batch, [&record], &options).expect("a valid record");
         let data = PartitionProduceData::default().with_index(index).with_records(Some(batch.freeze()));
         let data = TopicProduceData::default().with_name(topic(name)).with_partition_data(vec![data]);

@@ -63,7 +63,8 @@ impl Writer<'_> {
     }
 
     async fn transact(&mut self, by: Producer, sequence: i32, commits: bool) -> Result<(), Code> {
-        let (id, number) = (self.id(), self.history.begin(self.nth));
+        let id = self.id();
+        let number = self.history.begin(self.nth);
         self.peer.add_partitions(id.clone(), by, &PLACES).await?;
         self.send_offset(by, number).await?;
         // Long enough to span the snapshots of a backup.
@@ -109,7 +110,8 @@ impl Writer<'_> {
 
     /// The writer's group gets the number as its offset.
     async fn send_offset(&mut self, by: Producer, number: u64) -> Result<(), Code> {
-        let (id, group) = (self.id(), group(&name(self.nth)));
+        let id = self.id();
+        let group = group(&name(self.nth));
         let add =
             AddOffsetsToTxnRequest::default().with_transactional_id(id.clone()).with_group_id(group.clone());
         self.peer

@@ -61,7 +61,8 @@ async fn publish(client: Client) -> Result<Duration, Error> {
     sleep(ms(500)).await; // the abuse comes first
     let begun = Instant::now();
     let producer = client.raw_queue("neighbour").producer().open().await?;
-    let (mut receipts, mut next) = (Vec::new(), begun);
+    let mut receipts = Vec::new();
+    let mut next = begun;
     while next < begun + OFFERED_FOR {
         sleep_until(next).await;
         for _ in 0..BURST {

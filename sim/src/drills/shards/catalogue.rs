@@ -65,7 +65,8 @@ fn check_zones(stage: &Stage) -> Outcome {
 fn start_move(stage: &mut Stage, shard: u32, from: usize, to: usize) -> Outcome {
     let [from, to] = [from, to].map(|node| stage.world.nodes[node].name());
     stage.ask("move a replica", move |client| {
-        let (from, to) = (from.clone(), to.clone());
+        let from = from.clone();
+        let to = to.clone();
         async move { client.cluster().move_shard(shard, &from, &to).await }
     })
 }

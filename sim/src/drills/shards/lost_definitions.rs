@@ -16,7 +16,8 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     stage.kept_down.clear();
     secure(stage)?;
     stage.ask("create the queue", async |client| {
-        let (sub, queue) = (SubscriptionSettings::default(), QueueSettings::default());
+        let sub = SubscriptionSettings::default();
+        let queue = QueueSettings::default();
         client.with_timeout(SLOW).queues().create_partitioned(QUEUE, 2, 0, sub, queue).await
     })?;
     settle(stage)?;

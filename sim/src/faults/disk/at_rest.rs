@@ -39,7 +39,8 @@ fn spoil(path: &Path, file: &mut Bytes, damage: Damage, rng: &mut Rng) {
         Damage::Truncate(thousandths) => file.resize(file.bytes.len() as u64 * thousandths / 1000),
         Damage::Stale => {
             for _ in 0..rng.between(1, 8).min(parts.len() as u64) {
-                let (from, to) = (rng.pick(&parts).clone(), rng.pick(&parts).start);
+                let from = rng.pick(&parts).clone();
+                let to = rng.pick(&parts).start;
                 let len = from.len().min(file.bytes.len() - to).min(parts_len(&parts, to));
                 file.bytes.copy_within(from.start..from.start + len, to);
             }

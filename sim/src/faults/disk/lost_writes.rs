@@ -20,7 +20,8 @@ impl Lies {
     fn set(&self, site: &Site<'_>, lost: u32, misdirected: u32) {
         let medium = site.world.nodes[self.node].medium();
         let trouble = &mut medium.borrow_mut().trouble;
-        (trouble.lose_writes, trouble.misdirect_writes) = (lost, misdirected);
+        trouble.lose_writes = lost;
+        trouble.misdirect_writes = misdirected;
     }
 }
 

@@ -79,7 +79,9 @@ fn parts(path: &Path, file: &[u8]) -> Vec<Range<usize>> {
 /// drive reads back what it has just written through.
 fn batches(file: &[u8]) -> Vec<Range<usize>> {
     let u32_at = |at: usize| file.get(at..at + 4).map(|b| u32::from_le_bytes([b[0], b[1], b[2], b[3]]));
-    let (mut found, mut at, segment) = (Vec::new(), 0, u32_at(8));
+    let mut found = Vec::new();
+    let mut at = 0;
+    let segment = u32_at(8);
     while file.get(at..at + 4) == Some(b"QBAT") && u32_at(at + 8) == segment {
         let end = at + BATCH_HEADER_BYTES + u32_at(at + 20).unwrap_or(0) as usize;
         found.push(at..end.min(file.len()));

@@ -25,7 +25,9 @@ pub(in crate::faults) struct Lost {
 
 impl Lost {
     pub(in crate::faults) fn new(node: usize, behind: Duration, loss: Loss) -> Self {
-        let (since, cuts, down) = (Duration::ZERO, Vec::new(), Vec::new());
+        let since = Duration::ZERO;
+        let cuts = Vec::new();
+        let down = Vec::new();
         Lost { node, behind, loss, since, cuts, down, is_lost: false }
     }
 
@@ -59,8 +61,8 @@ impl Work for Lost {
         }
         cut(site, &self.cuts);
         let name = |node: &usize| site.world.nodes[*node].name();
-        let (late, down): (Vec<_>, Vec<_>) =
-            (others.iter().map(name).collect(), self.down.iter().map(name).collect());
+        let late: Vec<_> = others.iter().map(name).collect();
+        let down: Vec<_> = self.down.iter().map(name).collect();
         format!(
             "{} is to lose its disk; {late:?} are cut off until then and {down:?} down from then",
             name(&self.node)

@@ -24,7 +24,8 @@ pub(super) fn ring(nodes: usize) -> Cuts {
 
 /// What is cut, each direction by itself, and what to say about it.
 pub(super) fn cuts(shape: &Shape, site: &mut Site<'_>) -> (Cuts, String) {
-    let (nodes, hosts) = (site.world.net.nodes(), site.world.net.hosts());
+    let nodes = site.world.net.nodes();
+    let hosts = site.world.net.hosts();
     let mut who = None;
     let mut find = |site: &mut Site<'_>, whom: Whom| *who.insert(site.find(whom));
     let cuts = match shape {

@@ -20,7 +20,8 @@ impl Work for CrashAll {
     fn begin(&mut self, site: &mut Site<'_>) -> String {
         for node in 0..site.world.nodes.len() {
             site.ledger.keep_down(node);
-            let (ops, after) = (site.rng.below(self.ops_max), site.rng.percent(50));
+            let ops = site.rng.below(self.ops_max);
+            let after = site.rng.percent(50);
             fail_at(site, node, ops, after, self.loss);
         }
         format!("within {} disk operations, losing {:?}", self.ops_max, self.loss)

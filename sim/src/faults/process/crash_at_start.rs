@@ -37,7 +37,8 @@ impl Work for CrashAtStart {
         }
         self.next = site.elapsed() + Duration::from_millis(site.rng.magnitude(1, 500));
         site.world.start(self.node);
-        let (ops, after) = (site.rng.below(self.ops_max), site.rng.percent(50));
+        let ops = site.rng.below(self.ops_max);
+        let after = site.rng.percent(50);
         fail_at(site, self.node, ops, after, self.loss);
     }
 

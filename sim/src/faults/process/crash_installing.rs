@@ -44,7 +44,8 @@ impl Work for CrashInstalling {
         self.next = site.elapsed() + self.away;
         site.ledger.keep_down(self.node);
         site.world.crash(self.node, self.loss);
-        let (name, away) = (site.world.nodes[self.node].name(), self.away.as_millis());
+        let name = site.world.nodes[self.node].name();
+        let away = self.away.as_millis();
         format!("{name} after {away} ms, within {} disk operations, losing {:?}", self.ops_max, self.loss)
     }
 
@@ -57,7 +58,8 @@ impl Work for CrashInstalling {
             }
         } else if !self.is_armed && self.is_installing(site) {
             self.is_armed = true;
-            let (ops, after) = (site.rng.below(self.ops_max), site.rng.percent(50));
+            let ops = site.rng.below(self.ops_max);
+            let after = site.rng.percent(50);
             fail_at(site, self.node, ops, after, self.loss);
         }
     }

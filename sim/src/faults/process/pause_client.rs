@@ -19,7 +19,8 @@ impl PauseClient {
 
     /// Its links to the nodes; clients do not talk with each other.
     fn links(&self, site: &Site<'_>) -> impl Iterator<Item = (usize, usize)> + use<> {
-        let (nodes, client) = (site.world.net.nodes(), self.client);
+        let nodes = site.world.net.nodes();
+        let client = self.client;
         (0..nodes).map(move |node| (node, nodes + client))
     }
 }

@@ -24,7 +24,8 @@ pub(in crate::faults) struct Rolling {
 
 impl Rolling {
     pub(in crate::faults) fn new(apart: Duration) -> Self {
-        let (next, next_raise) = (Duration::ZERO, Duration::ZERO);
+        let next = Duration::ZERO;
+        let next_raise = Duration::ZERO;
         Rolling { apart, upgrade: false, waiting: Vec::new(), stopping: None, next, next_raise }
     }
 

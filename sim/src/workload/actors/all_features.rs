@@ -48,7 +48,8 @@ pub(super) async fn run(cx: Cx, plan: EverythingPlan, mut rng: Rng) {
             0 | 1 => drop(create(&cx, &mut rng, (queue, other)).await),
             2 if rng.percent(20) => drop(simple::delete_queue(&cx, queue).await),
             2..=4 => {
-                let (name, settings) = (some_sub(&mut rng), settings(&mut rng, other));
+                let name = some_sub(&mut rng);
+                let settings = settings(&mut rng, other);
                 drop(create_subscription::call(&cx, queue, name, &settings).await);
             }
             5 => inspect(&cx, &mut rng, queue).await,
@@ -75,11 +76,13 @@ pub(super) async fn run(cx: Cx, plan: EverythingPlan, mut rng: Rng) {
             }
             16 => {
                 let to = if rng.percent(30) { queue } else { other };
-                let (which, patience) = (which(&mut rng), Duration::from_millis(rng.magnitude(5, 5000)));
+                let which = which(&mut rng);
+                let patience = Duration::from_millis(rng.magnitude(5, 5000));
                 drop(move_parked::call(&cx, (queue, some_sub(&mut rng)), to, which, patience).await);
             }
             17..=19 => {
-                let (which, how) = (which(&mut rng), (rng.percent(70), 0));
+                let which = which(&mut rng);
+                let how = (rng.percent(70), 0);
                 drop(unpark::call(&cx, queue, some_sub(&mut rng), &which, how).await);
             }
             20 | 21 => transacting::look(&anywhere(&cx, &mut rng), &mut rng).await,
@@ -102,7 +105,8 @@ async fn inspect(cx: &Cx, rng: &mut Rng, queue: &str) {
             drop(simple::list_consumers(cx, queue, name).await);
         }
         _ => {
-            let (position, count) = (rng.between(1, 40), rng.between(0, 20));
+            let position = rng.between(1, 40);
+            let count = rng.between(0, 20);
             let there = anywhere(cx, rng);
             drop(read::call(&there, queue, position, count).await);
             drop(simple::trace(&there, queue, position).await);

@@ -49,7 +49,8 @@ async fn crowd(cx: &Cx, plan: &CrowdPlan, rng: &mut Rng) {
         ..SubscriptionSettings::default()
     };
     create(cx, settings).await;
-    let (together, at) = (rng.below(8), Duration::from_millis(rng.magnitude(50, 3000)));
+    let together = rng.below(8);
+    let at = Duration::from_millis(rng.magnitude(50, 3000));
     let due = UNIX_EPOCH + Duration::from_secs(interpose::EPOCH_S) + interpose::elapsed() + at;
     let common = |message: Message<Bytes>| match together {
         0 | 1 => message.deliver_at(due),

@@ -124,7 +124,8 @@ impl Handful<'_> {
 
     /// All at once, so that they travel in ranges.
     async fn later(&mut self, hand: Vec<Delivery>) {
-        let (mut laters, mut others) = (Vec::new(), Vec::new());
+        let mut laters = Vec::new();
+        let mut others = Vec::new();
         let queue = &self.queue.name;
         for delivery in hand {
             match self.fate(&delivery) {
@@ -159,7 +160,8 @@ impl Handful<'_> {
 
     /// The answer that ended the lease, if one did.
     async fn carry_out(&mut self, delivery: Delivery, fate: Fate) -> Option<Answer> {
-        let (cx, queue) = (self.cx, &self.queue.name);
+        let cx = self.cx;
+        let queue = &self.queue.name;
         match fate {
             Fate::Ack => Some(ack::call(cx, queue, delivery).await),
             Fate::Retry => {

@@ -37,7 +37,8 @@ async fn create(cx: &Cx) {
 
 /// Bodies that no other message has.
 async fn publish(cx: &Cx, rng: &mut Rng) {
-    let (queue, mut transaction) = (cx.client.raw_queue(FROM), cx.client.transaction());
+    let queue = cx.client.raw_queue(FROM);
+    let mut transaction = cx.client.transaction();
     for _ in 0..rng.magnitude(1, 20) {
         transaction = transaction.publish(&queue, Message::new(cx.shared.next_body().to_string().into()));
     }
@@ -50,7 +51,8 @@ async fn copy(cx: &Cx, rng: &mut Rng) {
     if rng.percent(70) {
         copying = copying.rate(rng.magnitude(5, 200) as u32);
     }
-    let (stop, patience) = (rng.percent(30), Duration::from_millis(rng.magnitude(5, 3000)));
+    let stop = rng.percent(30);
+    let patience = Duration::from_millis(rng.magnitude(5, 3000));
     let sleep = tokio::time::sleep(patience);
     let work = async {
         match stop {

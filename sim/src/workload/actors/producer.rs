@@ -84,7 +84,8 @@ impl Producer {
             Told::Resolved { stored, again } => {
                 if !stored.is_empty() || !again.is_empty() {
                     let bodies = |letters: &[Letter]| letters.iter().map(|l| l.body).collect::<Vec<_>>();
-                    let (stored, again) = (bodies(&stored), bodies(&again));
+                    let stored = bodies(&stored);
+                    let again = bodies(&again);
                     self.note(format!("last_seq tells: stored {stored:?}, to be sent again {again:?}"));
                 }
                 again

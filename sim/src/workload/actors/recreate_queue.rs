@@ -59,7 +59,8 @@ pub(super) async fn run(cx: Cx, plan: AgainPlan, mut rng: Rng) {
 }
 
 async fn create(cx: &Cx, name: &str) {
-    let (lease_ms, backoff_ms) = (LEASE_MS, BACKOFF_MS);
+    let lease_ms = LEASE_MS;
+    let backoff_ms = BACKOFF_MS;
     let queue = QueuePlan { name: name.to_owned(), total: false, lease_ms, backoff_ms };
     let _ = create_queue::call(cx, &queue).await; // the history has it
 }

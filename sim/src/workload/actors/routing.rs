@@ -32,7 +32,8 @@ pub(super) async fn run(cx: Cx, every_ms: (u64, u64), mut rng: Rng) {
 }
 
 async fn publish(cx: &Cx, rng: &mut Rng) -> Result<(), Answer> {
-    let (exchange, mut transaction) = (*rng.pick(&EXCHANGES), cx.client.transaction());
+    let exchange = *rng.pick(&EXCHANGES);
+    let mut transaction = cx.client.transaction();
     let messages = rng.magnitude(1, 12);
     for _ in 0..messages {
         let body = Bytes::from(vec![b'x'; rng.magnitude(1, 20_000) as usize]);

@@ -33,7 +33,8 @@ pub(super) async fn run(cx: Cx, plan: UsersPlan, mut rng: Rng) {
             0 | 1 => drop(simple::create_user(&cx, ROOT, vec![Grant::admin()]).await),
             2 | 3 => drop(simple::create_user(&cx, GUEST, vec![some_grant(&cx, &mut rng)]).await),
             4..=9 => {
-                let (grant, gives) = (some_grant(&cx, &mut rng), rng.percent(65));
+                let grant = some_grant(&cx, &mut rng);
+                let gives = rng.percent(65);
                 drop(update_user::call(&cx, GUEST, grant, gives).await);
             }
             10 => drop(simple::delete_user(&cx, GUEST).await),

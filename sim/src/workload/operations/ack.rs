@@ -8,7 +8,8 @@ use crate::workload::settle::{Later, settle};
 
 /// Acknowledges it and waits for the answer.
 pub(crate) async fn call(cx: &Cx, queue: &str, delivery: Delivery) -> Answer {
-    let (position, token) = (delivery.position, delivery.token);
+    let position = delivery.position;
+    let token = delivery.token;
     settle(cx, queue, position, token, How::Ack, delivery.ack()).await
 }
 

@@ -44,7 +44,8 @@ pub(crate) async fn call(
             return Err(answer);
         }
     };
-    let (cx, outbox) = (cx.clone(), Rc::clone(outbox));
+    let cx = cx.clone();
+    let outbox = Rc::clone(outbox);
     tokio::task::spawn_local(async move {
         let answer = match cx.bounded(pending).await {
             Ok(receipt) => Answer::Receipt { position: receipt.position, duplicate: receipt.duplicate },

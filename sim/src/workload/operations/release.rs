@@ -14,7 +14,8 @@ use crate::workload::settle::{Later, settle};
 
 /// Gives it back, for so many milliseconds if that is said, and waits for the answer.
 pub(crate) async fn call(cx: &Cx, queue: &str, delivery: Delivery, after_ms: Option<u64>) -> Answer {
-    let (position, token) = (delivery.position, delivery.token);
+    let position = delivery.position;
+    let token = delivery.token;
     settle(cx, queue, position, token, How::Release(after_ms), delivery.settle(outcome(after_ms))).await
 }
 

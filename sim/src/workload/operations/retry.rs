@@ -18,7 +18,8 @@ pub(crate) fn sample(rng: &mut Rng) -> Option<u64> {
 
 /// Fails it and waits for the answer.
 pub(crate) async fn call(cx: &Cx, queue: &str, delivery: Delivery, after_ms: Option<u64>) -> Answer {
-    let (position, token) = (delivery.position, delivery.token);
+    let position = delivery.position;
+    let token = delivery.token;
     let work = delivery.settle(outcome(after_ms));
     settle(cx, queue, position, token, How::Retry(after_ms), work).await
 }

@@ -171,7 +171,8 @@ pub(crate) async fn purge(cx: &Cx, queue: &str) -> Result<(), Answer> {
 
 /// Creates a schedule, or replaces its message.
 pub(crate) async fn put_schedule(cx: &Cx, name: &str, queue: &str, text: &str) -> Result<(), Answer> {
-    let (cron, queue) = (Cron::new("* * * * * *"), cx.client.queue::<String>(queue));
+    let cron = Cron::new("* * * * * *");
+    let queue = cx.client.queue::<String>(queue);
     cx.manage("", "put_schedule", cx.client.schedules().put(name, &cron, &queue, text)).await
 }
 

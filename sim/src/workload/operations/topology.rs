@@ -16,10 +16,13 @@ pub(crate) const EXCHANGES: [&str; 4] = ["amq.topic", "amq.fanout", "one", "two"
 pub(crate) const KEYS: [&str; 3] = ["a", "a.b", "c.b"];
 
 pub(crate) async fn call(cx: &Cx, queue: &str, rng: &mut Rng) -> Result<(), Answer> {
-    let (topology, name, other) = (cx.client.topology(), *rng.pick(&EXCHANGES), *rng.pick(&EXCHANGES));
+    let topology = cx.client.topology();
+    let name = *rng.pick(&EXCHANGES);
+    let other = *rng.pick(&EXCHANGES);
     let mut binding = Binding::new(name, queue, *rng.pick(&["#", "a", "*.b"]));
     if rng.percent(20) {
-        (binding.target, binding.to_exchange) = (other.into(), true);
+        binding.target = other.into();
+        binding.to_exchange = true;
     }
     binding.labels.extend(rng.percent(10).then(|| ("x-team".into(), "a".into())));
     let action = rng.below(28);
@@ -30,16 +33,17 @@ pub(crate) async fn call(cx: &Cx, queue: &str, rng: &mut Rng) -> Result<(), Answ
     let work = async {
         match action {
             0..=6 => {
-                let (mut settings, mut options) = (QueueSettings::default(), QueueOptions::default());
+                let mut settings = QueueSettings::default();
+                let mut options = QueueOptions::default();
                 settings.ttl = rng.percent(40).then_some(Duration::from_secs(1));
-                (settings.max_length, settings.on_full) =
-                    (Some(20), Some(*rng.pick(&[OnFull::DropOldest, OnFull::Reject])));
-                (options.auto_delete, options.expires) =
-                    (rng.percent(20), rng.percent(40).then_some(Duration::from_secs(3)));
+                settings.max_length = Some(20);
+                settings.on_full = Some(*rng.pick(&[OnFull::DropOldest, OnFull::Reject]));
+                options.auto_delete = rng.percent(20);
+                options.expires = rng.percent(40).then_some(Duration::from_secs(3));
                 options.key_header = rng.percent(30).then(String::new);
                 options.dead_letter = Some(DeadLetter { exchange: other.into(), routing_key: None });
-                (options.ready_limit, options.single_active) =
-                    (rng.percent(30).then(ReadyLimit::default), rng.percent(15));
+                options.ready_limit = rng.percent(30).then(ReadyLimit::default);
+                options.single_active = rng.percent(15);
                 match rng.percent(15) {
                     true => topology.replace_options(queue, options).await,
                     false => topology.declare_queue(queue, settings, options).await,
@@ -48,8 +52,8 @@ pub(crate) async fn call(cx: &Cx, queue: &str, rng: &mut Rng) -> Result<(), Answ
             7..=10 => {
                 let mut exchange =
                     Exchange::new(name, *rng.pick(&[ExchangeKind::Direct, ExchangeKind::Headers]));
-                (exchange.auto_delete, exchange.alternate) =
-                    (rng.percent(30), rng.percent(50).then(|| other.into()));
+                exchange.auto_delete = rng.percent(30);
+                exchange.alternate = rng.percent(50).then(|| other.into());
                 match rng.percent(15) {
                     true => topology.replace_exchange(exchange).await,
                     false => topology.declare_exchange(exchange).await,

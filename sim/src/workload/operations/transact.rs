@@ -30,14 +30,17 @@ pub(crate) async fn whole(
     hand: &[(&str, &Delivery)],
     queues: &[&str],
 ) -> Result<(), Answer> {
-    let (mut acks, mut sends) = (Vec::new(), Vec::new());
+    let mut acks = Vec::new();
+    let mut sends = Vec::new();
     for (queue, delivery) in hand {
         transaction = transaction.ack(delivery);
-        let (position, token) = (delivery.position, delivery.token);
+        let position = delivery.position;
+        let token = delivery.token;
         acks.push(Acked { queue: (*queue).to_owned(), position, token });
     }
     for queue in queues {
-        let (number, bytes) = (cx.shared.next_body(), rng.magnitude(BYTES.0, BYTES.1) as usize);
+        let number = cx.shared.next_body();
+        let bytes = rng.magnitude(BYTES.0, BYTES.1) as usize;
         let message = body::message(queue, number, bytes);
         transaction = transaction.publish(&cx.client.raw_queue(*queue), message);
         sends.push(Sent { queue: (*queue).to_owned(), body: number, bytes });

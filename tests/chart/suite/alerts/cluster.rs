@@ -52,7 +52,8 @@ impl Cluster {
             ports.iter().enumerate().map(|(index, [_, peer, _])| format!("n{}={}", index + 1, at(*peer)));
         let members = members.collect::<Vec<_>>().join(",");
         let nodes = ports.iter().enumerate().map(|(index, [client, peer, http])| {
-            let (node, own) = (format!("n{}", index + 1), format!("{name}-n{}", index + 1));
+            let node = format!("n{}", index + 1);
+            let own = format!("{name}-n{}", index + 1);
             let dir = dir.join(&own);
             let arguments = [
                 &["serve", "--name", &node, "--data-dir", dir.to_str().expect("a path in UTF-8")][..],

@@ -52,14 +52,16 @@ async fn drained(prometheus: &Prometheus, cluster: &Cluster) {
 }
 
 async fn clock(prometheus: &Prometheus, cluster: &Cluster) {
-    let (alert, machine) = (["QuorateClocksDiffer"], &cluster.nodes[1].machine);
+    let alert = ["QuorateClocksDiffer"];
+    let machine = &cluster.nodes[1].machine;
     prometheus.fires(JOB, &alert, async { machine.clock_is_ahead(-3) }).await;
     prometheus.ends(JOB, &alert, async { machine.clock_is_ahead(0) }).await;
 }
 
 /// The disk of one node hangs, and the others go on without it.
 async fn hanging(prometheus: &Prometheus, cluster: &Cluster) {
-    let (alerts, machine) = (["QuorateLogStalled", "QuorateMemberLags"], &cluster.nodes[2].machine);
+    let alerts = ["QuorateLogStalled", "QuorateMemberLags"];
+    let machine = &cluster.nodes[2].machine;
     let load = cluster.spawn(LOAD);
     prometheus.fires(JOB, &alerts, async { machine.sync_takes(HANGS) }).await;
     drop(load);

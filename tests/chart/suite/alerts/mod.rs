@@ -36,7 +36,8 @@ impl Drop for Files {
 
 /// The program with another version written into it.
 fn of_another_version(program: &Path, dir: &Path) -> PathBuf {
-    let (own, other) = (env!("CARGO_PKG_VERSION"), env!("CARGO_PKG_VERSION").replace(char::is_numeric, "9"));
+    let own = env!("CARGO_PKG_VERSION");
+    let other = env!("CARGO_PKG_VERSION").replace(char::is_numeric, "9");
     let mut bytes = fs::read(program).expect("the program");
     let places = bytes.windows(own.len()).enumerate().filter(|(_, bytes)| *bytes == own.as_bytes());
     let places: Vec<usize> = places.map(|(at, _)| at).collect();

@@ -54,7 +54,8 @@ impl Prometheus {
         });
         let file = dir.join("prometheus.json");
         fs::write(&file, settings.to_string()).expect("the settings");
-        let (port, log) = (free_port(), dir.join("logs/prometheus"));
+        let port = free_port();
+        let log = dir.join("logs/prometheus");
         let mut command = Command::new("prometheus");
         command.arg(format!("--config.file={}", file.display()));
         command.arg(format!("--storage.tsdb.path={}", dir.join("prometheus").display()));

@@ -95,7 +95,8 @@ async fn guess(cluster: &Cluster, dir: &Path) {
 
 /// A file takes the place of the backup folder.
 async fn backups(prometheus: &Prometheus, dir: &Path) {
-    let (alerts, link) = (["QuorateBackupsFail", "QuorateBackupOld"], dir.join("backups"));
+    let alerts = ["QuorateBackupsFail", "QuorateBackupOld"];
+    let link = dir.join("backups");
     prometheus.fires(JOB, &alerts, async { point(&link, &dir.join("token")) }).await;
     prometheus.ends(JOB, &alerts, async { point(&link, &dir.join("backup-folder")) }).await;
 }
@@ -147,7 +148,8 @@ async fn near_limit(prometheus: &Prometheus, cluster: &Cluster) {
 
 /// The node was down for two hours, and the only consumer does not get on with its first message.
 async fn behind(prometheus: &Prometheus, cluster: &Cluster) {
-    let (alert, node) = (["QuorateQueueBehind"], &cluster.nodes[0]);
+    let alert = ["QuorateQueueBehind"];
+    let node = &cluster.nodes[0];
     cluster.quorate("queue create late").await;
     cluster.quorate("publish late first").await;
     cluster.quorate("publish late second").await;

@@ -13,8 +13,8 @@ fn convert(batch: &[u8]) {
     let Ok(append) = read(batch) else { return };
     let mut rest = &append.messages[..];
     for length in &append.lengths {
-        let (message, mut writer) =
-            (rest.split_off(..*length as usize).expect("lengths fit"), Writer::default());
+        let message = rest.split_off(..*length as usize).expect("lengths fit");
+        let mut writer = Writer::default();
         writer.push(0, 0, message);
         assert_eq!(read(&writer.finish()).expect("a fetched batch is valid").messages, message);
     }
@@ -27,6 +27,7 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
         batches.iter().for_each(|(_, batch)| convert(batch));
     }
     // Most mutations would break the length or the checksum, so the input also stands for what they cover.
-    let (length, checksum) = (body.len() as u32 + 9, crc_fast::crc32_iscsi(body));
+    let length = body.len() as u32 + 9;
+    let checksum = crc_fast::crc32_iscsi(body);
     convert(&[&[0; 8][..], &length.to_be_bytes(), &[0, 0, 0, 0, 2], &checksum.to_be_bytes(), body].concat());
 });

@@ -104,7 +104,8 @@ fn asked_for(manifest: &toml::Table) -> BTreeMap<String, String> {
 /// The simulator is a workspace of its own, so its versions stand in its own file.
 #[test]
 fn simulator_uses_the_same_dependency_versions_as_the_product() {
-    let (product, sim) = (table_of("Cargo.toml"), table_of("sim/Cargo.toml"));
+    let product = table_of("Cargo.toml");
+    let sim = table_of("sim/Cargo.toml");
     let named = asked_for(product["workspace"]["dependencies"].as_table().expect("a table"));
     let broken: Vec<String> = asked_for(sim["dependencies"].as_table().expect("a table"))
         .into_iter()
@@ -118,7 +119,8 @@ fn simulator_uses_the_same_dependency_versions_as_the_product() {
         let text = |package: &toml::Value, key: &str| package[key].as_str().expect("a text").to_owned();
         packages.map(|package| (text(package, "name"), text(package, "version"))).collect()
     };
-    let (product, sim) = (locked("Cargo.lock"), locked("sim/Cargo.lock"));
+    let product = locked("Cargo.lock");
+    let sim = locked("sim/Cargo.lock");
     let names: BTreeSet<&String> = product.iter().map(|(name, _)| name).collect();
     let other: Vec<String> = sim
         .iter()

@@ -43,8 +43,8 @@ pub(crate) struct Channel {
 
 impl Channel {
     pub(crate) fn new(id: u16, shared: Arc<Shared>) -> Self {
-        let (publisher, consumers) =
-            (Publisher::new(id, Arc::clone(&shared)), Consumers::new(id, Arc::clone(&shared)));
+        let publisher = Publisher::new(id, Arc::clone(&shared));
+        let consumers = Consumers::new(id, Arc::clone(&shared));
         let topology = Topology::new(Arc::clone(&shared));
         Self {
             id,
@@ -87,8 +87,8 @@ impl Channel {
 
     async fn serve(&mut self, inbox: &mut UnboundedReceiver<Command>) -> Result {
         let shared = Arc::clone(&self.shared);
-        let (mut progress, mut tick) =
-            (shared.outbox.progress(), Box::pin(tokio::time::sleep(self.consumers.tick_interval())));
+        let mut progress = shared.outbox.progress();
+        let mut tick = Box::pin(tokio::time::sleep(self.consumers.tick_interval()));
         loop {
             progress.mark_unchanged();
             self.consumers.acknowledge_written(shared.outbox.written());

@@ -72,7 +72,8 @@ impl Publisher {
     /// Completes one batch, and waits for ever if there is none. Cancel safe.
     pub(super) async fn progress(&mut self) -> Result {
         if self.in_flight.is_none() && !self.waiting.is_empty() {
-            let (batch, shared) = (self.next_batch(), Arc::clone(&self.shared));
+            let batch = self.next_batch();
+            let shared = Arc::clone(&self.shared);
             self.in_flight = Some(Box::pin(async move {
                 let stored = commit(&shared, &batch, Tolerance::Rejected, |all| all).await;
                 (batch, stored)
@@ -132,7 +133,8 @@ impl Publisher {
     fn confirm(&mut self, count: u64, is_stored: bool) {
         let Some(confirmed) = self.confirmed.as_mut().filter(|_| count > 0) else { return };
         *confirmed += count;
-        let (delivery_tag, multiple) = (*confirmed, count > 1);
+        let delivery_tag = *confirmed;
+        let multiple = count > 1;
         let answer = match is_stored {
             true => method!(Basic, basic::Ack { delivery_tag, multiple }),
             false => method!(Basic, basic::Nack { delivery_tag, multiple, requeue: false }),
@@ -182,8 +184,9 @@ pub(super) fn send_returns(channel: u16, shared: &Shared, batch: &[Outgoing], sk
     let unroutable = skipped.unroutable.iter().filter_map(|at| Some(&batch.get(*at as usize)?.message));
     for message in unroutable.filter(|message| message.method.mandatory) {
         let Published { method, body, .. } = message;
-        let (exchange, routing_key, reply_text) =
-            (method.exchange.clone(), method.routing_key.clone(), "NO_ROUTE".into());
+        let exchange = method.exchange.clone();
+        let routing_key = method.routing_key.clone();
+        let reply_text = "NO_ROUTE".into();
         let returned = method!(Basic, basic::Return { reply_code: 312, reply_text, exchange, routing_key });
         shared.outbox.send_message(channel, &returned, &message.visible_properties(), body);
     }

@@ -53,7 +53,8 @@ impl Topology {
 
     pub(super) async fn of_exchange(&self, method: exchange::AMQPMethod) -> Answer {
         use exchange::AMQPMethod::{Bind, Declare, Delete, Unbind};
-        let (vhost, topology) = (&self.shared.vhost, self.shared.vhost.client.topology());
+        let vhost = &self.shared.vhost;
+        let topology = self.shared.vhost.client.topology();
         let (nowait, answer) = match method {
             Declare(exchange::Declare { exchange, .. }) | Delete(exchange::Delete { exchange, .. })
                 if exchange.is_empty() =>
@@ -74,7 +75,9 @@ impl Topology {
                 arguments,
                 ..
             }) => {
-                let (name, kind, arguments) = (exchange.into(), kind.into(), (&arguments).into());
+                let name = exchange.into();
+                let kind = kind.into();
+                let arguments = (&arguments).into();
                 ExchangeSpec { name, kind, durable, auto_delete, internal, arguments }.declare(vhost).await?;
                 (nowait, method!(Exchange, exchange::DeclareOk {}))
             }
@@ -103,7 +106,8 @@ impl Topology {
 
     pub(super) async fn of_queue(&mut self, method: queue::AMQPMethod) -> Answer {
         use queue::AMQPMethod::{Bind, Declare, Delete, Purge, Unbind};
-        let (vhost, topology) = (&self.shared.vhost, self.shared.vhost.client.topology());
+        let vhost = &self.shared.vhost;
+        let topology = self.shared.vhost.client.topology();
         let (nowait, answer) = match method {
             Declare(declare) => {
                 let (name, (message_count, consumer_count)) = self.declare(&declare).await?;
@@ -148,7 +152,8 @@ impl Topology {
 
     /// The queue's name, and its counts of messages and consumers.
     async fn declare(&self, declare: &queue::Declare) -> Result<(String, (u32, u32))> {
-        let (shared, counts) = (&self.shared, |queue: DeclaredQueue| (waiting(&queue), queue.consumers));
+        let shared = &self.shared;
+        let counts = |queue: DeclaredQueue| (waiting(&queue), queue.consumers);
         let name = match declare.queue.as_str() {
             REPLY_TO => return Ok((REPLY_TO.into(), (0, 1))),
             // That is how a server asks whether its client still waits.
@@ -164,7 +169,8 @@ impl Topology {
             }
             name => name.into(),
         };
-        let (arguments, owner) = ((&declare.arguments).into(), declare.exclusive.then(|| shared.id.clone()));
+        let arguments = (&declare.arguments).into();
+        let owner = declare.exclusive.then(|| shared.id.clone());
         let spec = QueueSpec {
             name,
             durable: declare.durable,
@@ -193,7 +199,8 @@ impl Topology {
         // The cluster admits only the user at the end of the name as its consumer.
         let name = format!("{}.{}", self.shared.unique(&format!("{REPLY_TO}.")), self.shared.user);
         let mut options = QueueOptions::default();
-        (options.auto_delete, options.expires) = (true, Some(EXCLUSIVE_EXPIRY));
+        options.auto_delete = true;
+        options.expires = Some(EXCLUSIVE_EXPIRY);
         let vhost = &self.shared.vhost;
         vhost.check(vhost.client.topology().declare_queue(&name, NewQueue::default(), options).await)?;
         Ok(name)

@@ -20,8 +20,8 @@ pub(super) struct Transaction {
 
 impl Transaction {
     pub(super) fn publish(&mut self, shared: &Shared, mut outgoing: Outgoing) -> Result {
-        let (bytes, refused) =
-            (outgoing.message.bytes(), |why| PRECONDITION_FAILED.with(why).during(PUBLISH));
+        let bytes = outgoing.message.bytes();
+        let refused = |why| PRECONDITION_FAILED.with(why).during(PUBLISH);
         self.bytes += bytes;
         if self.messages.len() == TRANSACTION_MESSAGES_MAX || self.bytes > PUBLISH_BYTES_MAX {
             return Err(refused(format!(
@@ -40,7 +40,8 @@ impl Transaction {
         let memory = shared.memory.transactions.try_acquire(bytes);
         let why =
             || refused("the open transactions of this vhost use up its share of the node's memory".into());
-        (outgoing.message.memory, outgoing.ticket) = (Some(memory.ok_or_else(why)?), None);
+        outgoing.message.memory = Some(memory.ok_or_else(why)?);
+        outgoing.ticket = None;
         self.messages.push(outgoing);
         Ok(())
     }

@@ -266,7 +266,8 @@ impl Dispatcher {
     }
 
     async fn hand_over(&mut self, id: u16, request: Request, bytes: usize) -> std::result::Result<(), End> {
-        let (inbox, bytes) = (&self.inbox_bytes, bytes.min(INBOX_BYTES as usize) as u32);
+        let inbox = &self.inbox_bytes;
+        let bytes = bytes.min(INBOX_BYTES as usize) as u32;
         let share = match Arc::clone(inbox).try_acquire_many_owned(bytes) {
             Ok(share) => share,
             // While nothing is read, only the writer notices that the client is gone.

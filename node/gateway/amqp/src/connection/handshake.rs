@@ -63,7 +63,9 @@ pub(super) async fn open(host: &Host, reader: &mut Reader, outbox: &Arc<Outbox>)
     let is_guest = credentials.user == GUEST && credentials.secret == GUEST;
     let user = user.or_else(|| is_guest.then(|| GUEST.into())).ok_or_else(refused)?;
 
-    let (channel_max, frame_max, heartbeat) = (CHANNELS_MAX, FRAME_BYTES_MAX, HEARTBEAT_SECONDS);
+    let channel_max = CHANNELS_MAX;
+    let frame_max = FRAME_BYTES_MAX;
+    let heartbeat = HEARTBEAT_SECONDS;
     outbox.send(0, &method!(Connection, connection::Tune { channel_max, frame_max, heartbeat }));
     let Some(AMQPMethod::TuneOk(tuned)) = next(reader).await? else { return Err(expected("tune-ok")) };
     let channel_max = tune(&tuned, outbox).map_err(|why| why.during((10, 31)))?;
@@ -103,7 +105,8 @@ fn start() -> AMQPClass {
         ("information", string(concat!("Licensed under ", env!("CARGO_PKG_LICENSE")))),
         ("capabilities", AMQPValue::FieldTable(capabilities)),
     ]);
-    let (mechanisms, locales) = ("PLAIN AMQPLAIN".into(), "en_US".into());
+    let mechanisms = "PLAIN AMQPLAIN".into();
+    let locales = "en_US".into();
     method!(
         Connection,
         connection::Start { version_major: 0, version_minor: 9, server_properties, mechanisms, locales }

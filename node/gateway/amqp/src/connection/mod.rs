@@ -24,8 +24,10 @@ use crate::shared::Outbox;
 use crate::wire::frame::Frame;
 
 pub(crate) async fn serve(host: Arc<Host>, io: BoxedIo) {
-    let ((read, write), outbox) = (tokio::io::split(io), Arc::new(Outbox::default()));
-    let (mut reader, frames) = (Reader::new(read, Arc::clone(&outbox)), Arc::clone(&outbox));
+    let (read, write) = tokio::io::split(io);
+    let outbox = Arc::new(Outbox::default());
+    let mut reader = Reader::new(read, Arc::clone(&outbox));
+    let frames = Arc::clone(&outbox);
     let writer = AbortOnDropHandle::new(tokio::spawn(async move {
         frames.write(write).await.inspect_err(|_| frames.close())
     }));

@@ -35,10 +35,11 @@ impl ExchangeSpec {
             kind.ok_or_else(|| PRECONDITION_FAILED.with(format!("{DELAYED} requires x-delayed-type")))?;
         let kind = kind.parse().map_err(|why: String| PRECONDITION_FAILED.with(why))?;
         self.arguments.iter().try_for_each(Argument::unknown)?;
-        let (policy, mut exchange) =
-            (vhost.policy(stored, Target::Exchanges, &self.name), Exchange::new(&self.name, kind));
-        (exchange.auto_delete, exchange.internal, exchange.delays) =
-            (self.auto_delete, self.internal, delays);
+        let policy = vhost.policy(stored, Target::Exchanges, &self.name);
+        let mut exchange = Exchange::new(&self.name, kind);
+        exchange.auto_delete = self.auto_delete;
+        exchange.internal = self.internal;
+        exchange.delays = delays;
         exchange.alternate = self
             .arguments
             .get(ALTERNATE)
@@ -55,9 +56,11 @@ impl ExchangeSpec {
         let topology = vhost.client.topology();
         vhost.refresh_format().await?;
         let (current, stored) = futures::join!(topology.exchange(&self.name), vhost.stored_policies());
-        let (current, stored) = (vhost.found(current)?, stored?);
+        let current = vhost.found(current)?;
+        let stored = stored?;
         let wanted = self.resolve(vhost, &stored)?;
-        let (kind, is_new) = (wanted.kind, current.is_none());
+        let kind = wanted.kind;
+        let is_new = current.is_none();
         let current = match current {
             Some(current) => current,
             None if self.name.starts_with("amq.") => {
@@ -115,7 +118,9 @@ pub(crate) fn binding(
         ("any-with-x", (true, true)),
     ])?;
     let mut binding = Binding::new(source, target, key);
-    (binding.to_exchange, binding.match_any, binding.headers) = (to_exchange, match_any, arguments.0.clone());
+    binding.to_exchange = to_exchange;
+    binding.match_any = match_any;
+    binding.headers = arguments.0.clone();
     binding.headers.retain(|name, _| name != "x-match" && (with_x || !name.starts_with("x-")));
     if vhost.is_current() {
         // All arguments identify a binding, also those that do not affect what it matches.

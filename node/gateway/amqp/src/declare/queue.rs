@@ -84,7 +84,8 @@ impl QueueSpec {
         check(&new).map_err(|why| why.noting(&policy_note(&options)))?;
         options.labels.insert(DURABLE_LABEL.into(), self.durable.to_string());
         options.labels.extend(self.owner.clone().map(|owner| (OWNER_LABEL.into(), owner)));
-        (options.auto_delete, options.expires) = (self.auto_delete, expiry(&options, self.owner.is_some()));
+        options.expires = expiry(&options, self.owner.is_some());
+        options.auto_delete = self.auto_delete;
         Ok((new, options))
     }
 
@@ -131,7 +132,8 @@ impl QueueSpec {
     }
 
     fn compare(&self, vhost: &Vhost, current: &QueueOptions) -> Result {
-        let (of, labels) = (&vhost.describe("queue", &self.name), &current.labels);
+        let of = &vhost.describe("queue", &self.name);
+        let labels = &current.labels;
         if labels.get(OWNER_LABEL) != self.owner.as_ref() {
             return Err(RESOURCE_LOCKED.with(format!("cannot obtain exclusive access to locked {of}")));
         }

@@ -60,7 +60,8 @@ pub(super) async fn queue(
     queue: &DeclaredQueue,
     added: Labels,
 ) -> Result<bool> {
-    let (DeclaredQueue { info, options: current, .. }, topology) = (queue, vhost.client.topology());
+    let DeclaredQueue { info, options: current, .. } = queue;
+    let topology = vhost.client.topology();
     if !vhost.is_current() || !current.labels.contains_key(DURABLE_LABEL) {
         return Ok(false);
     }
@@ -69,7 +70,8 @@ pub(super) async fn queue(
     labels.extend(added);
     let (old, old_options) = settings(&arguments(&current.labels), true)?;
     let (new, new_options) = settings(&arguments(&labels), true)?;
-    let (mut options, is_exclusive) = (current.clone(), labels.contains_key(OWNER_LABEL));
+    let mut options = current.clone();
+    let is_exclusive = labels.contains_key(OWNER_LABEL);
     merge(&mut options.expires, expiry(&old_options, is_exclusive), expiry(&new_options, is_exclusive));
     merge(&mut options.dead_letter, old_options.dead_letter, new_options.dead_letter);
     merge(&mut options.id_header, old_options.id_header, new_options.id_header);
@@ -102,7 +104,8 @@ async fn update(vhost: &Vhost, info: &QueueInfo, old: NewQueue, new: NewQueue) -
     merge(&mut own.max_bytes, old.settings.max_bytes, new.settings.max_bytes);
     merge(&mut own.on_full, old.settings.on_full, new.settings.on_full);
     merge(&mut own.retain, old.settings.retain, new.settings.retain);
-    let (old, new) = (old.default_subscription, new.default_subscription);
+    let old = old.default_subscription;
+    let new = new.default_subscription;
     if let Some(mut sub) = info.default_subscription.clone().filter(|_| old != new) {
         merge(&mut sub.backoff, old.backoff, new.backoff);
         merge(&mut sub.max_attempts, old.max_attempts, new.max_attempts);
@@ -137,7 +140,9 @@ pub(super) async fn all(vhost: &Vhost) -> std::result::Result<(u64, Vec<String>)
         Result::Ok((vhost.stored_policies().await?, lists))
     };
     let (stored, (exchanges, queues)) = listed.await.map_err(|why| vec![why.to_string()])?;
-    let (mut changed, mut problems, mut refusals) = (0, Vec::new(), Vec::new());
+    let mut changed = 0;
+    let mut problems = Vec::new();
+    let mut refusals = Vec::new();
     let mut note = |kind, name: &str, result: Result<bool>| match result {
         Ok(has_changed) => changed += u64::from(has_changed),
         Err(why) => problems.push(format!("{}: {why}", vhost.describe(kind, name))),

@@ -21,8 +21,11 @@ pub(crate) fn priority(level: u8) -> u8 {
 
 /// `is_current`: the cluster has format version 6.
 pub(super) fn settings(arguments: &Arguments, is_current: bool) -> Result<(NewQueue, QueueOptions)> {
-    let (mut new, mut options) = (NewQueue::default(), QueueOptions::default());
-    let (mut overflow, mut exchange, mut key) = (OnFull::DropOldest, None, None);
+    let mut new = NewQueue::default();
+    let mut options = QueueOptions::default();
+    let mut overflow = OnFull::DropOldest;
+    let mut exchange = None;
+    let mut key = None;
     let has_defaults = is_current && arguments.get("x-queue-type") == Some("quorum");
     // AMQP requeues at once. A consumer's death is a node's here, and no fault of the message.
     new.default_subscription.backoff = Some((NO_BACKOFF, NO_BACKOFF));
@@ -59,15 +62,15 @@ pub(super) fn settings(arguments: &Arguments, is_current: bool) -> Result<(NewQu
         exchange.map(|exchange| DeadLetter { exchange, routing_key: key.map(|key| key.value.into()) });
     let NewQueue { settings, default_subscription: sub } = &mut new;
     if has_defaults && options.max_priority == 0 && sub.order == DeliveryOrder::None {
-        (options.normal_priority, options.max_priority) =
-            (QUORUM_NORMAL_PRIORITY, QUORUM_NORMAL_PRIORITY + 1);
+        options.normal_priority = QUORUM_NORMAL_PRIORITY;
+        options.max_priority = QUORUM_NORMAL_PRIORITY + 1;
     }
     settings.priorities = options.max_priority > 0;
     settings.on_full = settings.max_length.or(settings.max_bytes).map(|_| overflow);
     if is_current && settings.on_full.is_some() {
         let limit = options.ready_limit.insert(ReadyLimit::default());
-        (limit.zero_length, limit.zero_bytes) =
-            (settings.max_length == Some(0), settings.max_bytes == Some(0));
+        limit.zero_length = settings.max_length == Some(0);
+        limit.zero_bytes = settings.max_bytes == Some(0);
         [&mut settings.max_length, &mut settings.max_bytes]
             .into_iter()
             .flatten()
@@ -96,7 +99,8 @@ pub(super) fn check(NewQueue { settings, default_subscription: sub }: &NewQueue)
 
 fn extension(one: Argument<'_>, new: &mut NewQueue, options: &mut QueueOptions) -> Result {
     use {DeliveryOrder as Order, OnExhausted as On};
-    let (sub, duration) = (&mut new.default_subscription, |text| humantime::parse_duration(text).ok());
+    let sub = &mut new.default_subscription;
+    let duration = |text| humantime::parse_duration(text).ok();
     match one.name {
         "x-quorate-order" => {
             sub.order = one.one_of(&[("none", Order::None), ("key", Order::Key), ("total", Order::Total)])?

@@ -29,7 +29,8 @@ impl Vhost {
 
     /// Removes the policies with the names in `removed` and `added`, and then adds the latter.
     pub(super) async fn store_policies(&self, removed: &[String], added: &[Policy]) -> Result {
-        let (mut attempts, added) = (0, added.iter().map(Policy::for_storage).collect::<Vec<_>>());
+        let mut attempts = 0;
+        let added = added.iter().map(Policy::for_storage).collect::<Vec<_>>();
         loop {
             let entry = self.check(self.client.kv().get(AMQP_POLICIES_KEY).await)?;
             let mut all = parse(entry.as_ref())?;

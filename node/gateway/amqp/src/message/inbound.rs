@@ -70,7 +70,8 @@ impl Published {
                 .with(format!("user_id property set to '{other}' but authenticated user was '{user}'")));
         }
 
-        let (mut stored, visible) = (given.clone(), without_bcc(&headers));
+        let mut stored = given.clone();
+        let visible = without_bcc(&headers);
         stored[Property::Headers] = visible.as_deref().or_else(|| given[Property::Headers]);
         if given[Property::ReplyTo] == Some(REPLY_TO.as_bytes()) {
             let queue =
@@ -93,7 +94,8 @@ impl Published {
 
     /// The routing key is the subject, if it is a valid one and the only key.
     fn routing(&self, headers: &FieldTable) -> Result<Meta> {
-        let (key, mut meta) = (self.method.routing_key.as_str(), Meta::default());
+        let key = self.method.routing_key.as_str();
+        let mut meta = Meta::default();
         let header = |key: &[u8]| (ROUTING_KEY_HEADER.to_owned(), Bytes::copy_from_slice(key));
         for name in ["CC", "BCC"] {
             match headers.inner().get(name) {
@@ -141,7 +143,8 @@ fn mirror(meta: &mut Meta, properties: &Properties<'_>, headers: &FieldTable, is
     let own = own.map(|(name, value)| (name, table::scalar(value).unwrap_or_default()));
     let keys = meta.headers.iter().filter(|(name, _)| is_current && name == ROUTING_KEY_HEADER).count();
     // One header is left for the exchange.
-    let (most, mut packed) = (HEADERS_MAX - 1 + keys, Vec::new());
+    let most = HEADERS_MAX - 1 + keys;
+    let mut packed = Vec::new();
     for (name, value) in own {
         let value = Some(value).filter(|value| value.len() <= MIRRORED_BYTES_MAX);
         match value {

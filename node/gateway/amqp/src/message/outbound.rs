@@ -81,7 +81,8 @@ fn of_native(delivery: &Delivery<Bytes>) -> Vec<u8> {
     let own_key = (!key.is_empty()).then(|| (KEY_HEADER, &key[..]));
     let headers = headers.filter(|(name, _)| key.is_empty() || *name != KEY_HEADER);
     let headers = table::encode(&fitting(own_key.into_iter().chain(headers)));
-    let (timestamp, mut all) = ((delivery.published_at_ms / 1000).to_be_bytes(), Properties::default());
+    let timestamp = (delivery.published_at_ms / 1000).to_be_bytes();
+    let mut all = Properties::default();
     for (property, name) in MIRRORED {
         all[property] = delivery.meta.header(name);
     }

@@ -30,7 +30,8 @@ impl Barrier {
     /// Completes when the tickets so far are dropped.
     pub(crate) fn wait(&mut self) -> BoxFuture<'static, ()> {
         self.current = None;
-        let (mut open, last) = (self.open.subscribe(), self.last);
+        let mut open = self.open.subscribe();
+        let last = self.last;
         Box::pin(
             async move { drop(open.wait_for(|open| open.first().is_none_or(|first| *first > last)).await) },
         )

@@ -30,7 +30,8 @@ impl Process {
 
     /// Deletes the queue if its owner is stale. If that fails, the queue expires.
     pub(crate) async fn release(&self, vhost: &Vhost, name: &str) {
-        let (_alone, topology) = (self.releasing.lock().await, vhost.client.topology());
+        let _alone = self.releasing.lock().await;
+        let topology = vhost.client.topology();
         let queue = topology.queue(name).await;
         if queue.is_ok_and(|queue| queue.options.labels.get(OWNER_LABEL).is_some_and(|it| self.is_stale(it)))
         {

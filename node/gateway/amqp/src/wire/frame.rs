@@ -33,7 +33,9 @@ pub enum Frame {
 /// The frame is malformed, or announces more than `bytes_max`.
 pub fn decode(buffer: &mut BytesMut, bytes_max: u32) -> Result<Option<(u16, Frame)>, Exception> {
     let Some(mut head) = buffer.get(..HEAD_BYTES) else { return Ok(None) };
-    let (kind, channel, length) = (head.get_u8(), head.get_u16(), head.get_u32() as usize);
+    let kind = head.get_u8();
+    let channel = head.get_u16();
+    let length = head.get_u32() as usize;
     // Some clients leave a frame's own eight bytes out of the limit, and RabbitMQ accepts that.
     if length > bytes_max as usize {
         return Err(FRAME_ERROR.with(format!("frame_too_large: {length} bytes, at most {bytes_max}")));
@@ -113,10 +115,12 @@ mod tests {
 
     #[test]
     fn frames_are_decoded_when_they_arrive_one_byte_at_a_time() {
-        let (ack, mut sent) = (method!(Basic, basic::Ack { delivery_tag: 7, multiple: true }), Vec::new());
+        let ack = method!(Basic, basic::Ack { delivery_tag: 7, multiple: true });
+        let mut sent = Vec::new();
         put_method(&mut sent, 3, &ack);
         put_content(&mut sent, 3, &[0, 0], b"0123456789", 16);
-        let (mut buffer, mut frames) = (BytesMut::new(), Vec::new());
+        let mut buffer = BytesMut::new();
+        let mut frames = Vec::new();
         for byte in sent {
             buffer.put_u8(byte);
             frames.extend(decode(&mut buffer, 16).unwrap());

@@ -28,7 +28,8 @@ pub struct Properties<'a>([Option<&'a [u8]>; 14]);
 impl<'a> Properties<'a> {
     /// `None` if they are malformed. The header table is not looked into.
     pub fn parse(mut encoded: &'a [u8]) -> Option<Self> {
-        let (flags, mut all) = (encoded.try_get_u16().ok()?, Self::default());
+        let flags = encoded.try_get_u16().ok()?;
+        let mut all = Self::default();
         for at in (0..all.0.len()).filter(|at| flags & 0x8000 >> at != 0) {
             let length = match at {
                 2 => 4 + { encoded }.try_get_u32().ok()? as usize,

@@ -82,7 +82,8 @@ pub(crate) async fn view(gateway: &Arc<Shared>, listener: usize, shards: &[u32])
             else {
                 continue;
             };
-            let (id, host) = (broker_id(*node), host.trim_matches(['[', ']']).into());
+            let id = broker_id(*node);
+            let host = host.trim_matches(['[', ']']).into();
             view.brokers.push(Broker { id, host, port: port.parse().unwrap_or(0), is_up: !heard.is_down });
             for (shard, term) in heard.hello.leads.iter().filter(|_| !heard.is_down) {
                 view.leaders
@@ -113,8 +114,8 @@ async fn refresh(gateway: &Arc<Shared>) {
     if asked_at.is_some_and(|at| at.elapsed() < FRESH_FOR) {
         return;
     }
-    let (nodes, me) =
-        (gateway.service.gateway_nodes(), gateway.service.member_id().map_or(0, |it| it.node_id));
+    let nodes = gateway.service.gateway_nodes();
+    let me = gateway.service.member_id().map_or(0, |it| it.node_id);
     let (running, mut finished) = tokio::sync::mpsc::channel::<()>(1);
     {
         let mut heard = gateway.brokers.heard.lock();
@@ -123,7 +124,8 @@ async fn refresh(gateway: &Arc<Shared>) {
         for node in nodes.into_iter().filter(|node| node.id != me) {
             // A node that has not answered the last question is not waited for again.
             if !std::mem::replace(&mut heard.entry(node.id).or_default().is_asked, true) {
-                let (own, running) = (Arc::clone(gateway), running.clone());
+                let own = Arc::clone(gateway);
+                let running = running.clone();
                 gateway.spawn(async move {
                     ask(&own, node).await;
                     drop(running);

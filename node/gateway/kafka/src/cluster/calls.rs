@@ -131,7 +131,8 @@ impl Call {
             Credentials::Certificate(user) => (Some(user), None, None),
             Credentials::Scram(user, key) => (Some(user), None, Some(key.clone())),
         };
-        let (user, secret) = (user.cloned(), secret.map(|it| it.expose().to_owned()));
+        let user = user.cloned();
+        let secret = secret.map(|it| it.expose().to_owned());
         Self {
             user,
             secret,

@@ -73,8 +73,8 @@ impl Gateway for Shared {
 fn carry_out(gateway: Arc<Shared>, call: Call) -> BoxFuture<'static, Result<Bytes, Fault>> {
     Box::pin(async move {
         let mut caller = Caller::new(gateway, Arc::new(call.login()), Arc::default());
-        let (gateway, Login { namespace, credentials, .. }) =
-            (Arc::clone(&caller.gateway), Login::clone(&caller.login));
+        let gateway = Arc::clone(&caller.gateway);
+        let Login { namespace, credentials, .. } = Login::clone(&caller.login);
         let service = &gateway.service;
         match call.kind.ok_or(Code::UnsupportedVersion)? {
             Kind::Hello(()) => return Ok(brokers::own(&gateway).encode_to_vec().into()),
@@ -132,7 +132,8 @@ async fn ask_leader(
     call: Call,
     timeout: Duration,
 ) -> Result<Bytes, Fault> {
-    let (service, deadline) = (&gateway.service, Instant::now() + LEADER_WAIT);
+    let service = &gateway.service;
+    let deadline = Instant::now() + LEADER_WAIT;
     // These may have had their effect, and a second attempt would fail for that reason.
     let is_once = matches!(call.kind, Some(Kind::Request(_)));
     loop {
@@ -185,7 +186,9 @@ pub(crate) async fn widen(caller: &Caller, partitions: u32, shards: u32) -> Resu
 /// Without a leader, any replica of the home answers. A consumer would take a missing topic for a change of
 /// its subscription, and make its group rebalance.
 pub(crate) async fn list(caller: &Caller, names: Option<Vec<String>>) -> Result<(Vec<Topic>, bool), Fault> {
-    let (gateway, service, home) = (&caller.gateway, caller.service(), caller.home_shard());
+    let gateway = &caller.gateway;
+    let service = caller.service();
+    let home = caller.home_shard();
     let call = |may_be_stale| {
         let names = Names { is_all: names.is_none(), names: names.clone().unwrap_or_default(), may_be_stale };
         Call::of_node(&caller.login.namespace, Kind::List(names))
@@ -199,7 +202,8 @@ pub(crate) async fn list(caller: &Caller, names: Option<Vec<String>>) -> Result<
     if let Ok(answer) = carry_out(Arc::clone(gateway), call(true)).await {
         return Ok((topics(answer)?, false));
     }
-    let (replicas, call) = (service.replica_nodes(home), Bytes::from(call(true).encode_to_vec()));
+    let replicas = service.replica_nodes(home);
+    let call = Bytes::from(call(true).encode_to_vec());
     for node in service.gateway_nodes().into_iter().filter(|node| replicas.contains(&node.id)) {
         let answer = service.call_gateway(&node.peer_addr, call.clone(), STALE_LIST_TIMEOUT).await;
         if let Some(Ok(answer)) =

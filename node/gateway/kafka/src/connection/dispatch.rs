@@ -149,7 +149,8 @@ impl Head {
     /// Splits a frame, and tells the caller its version and client id. `None` if the gateway cannot serve it.
     pub(crate) fn read(mut frame: Bytes, caller: &mut Caller) -> Option<(Self, Bytes)> {
         let number = |at: usize| Some(i16::from_be_bytes(*frame.get(at..)?.first_chunk()?));
-        let (key, version) = (ApiKey::try_from(number(0)?).ok()?, number(2)?);
+        let key = ApiKey::try_from(number(0)?).ok()?;
+        let version = number(2)?;
         if find(key, version).is_none() && key != ApiKey::ApiVersions {
             // Once for each kind of request, because such a client tries again at once.
             if caller.gateway.unsupported.lock().insert(key as i16) {

@@ -51,7 +51,8 @@ struct Connection {
 
 pub(crate) async fn serve(gateway: Arc<Shared>, accepted: KafkaConnection, listener: usize) {
     let KafkaConnection { io, user, ip, seat } = accepted;
-    let ((from, to), (responses, pending)) = (tokio::io::split(io), mpsc::channel(IN_FLIGHT_MAX));
+    let (from, to) = tokio::io::split(io);
+    let (responses, pending) = mpsc::channel(IN_FLIGHT_MAX);
     let authentication = Authentication::new(&gateway, user, listener);
     let revoked = Box::pin(revocation::revoked(Arc::clone(&gateway), authentication.logins()));
     let peer = Arc::new(Peer { host: ip.map(|ip| format!("/{ip}")).unwrap_or_default(), ..Peer::default() });

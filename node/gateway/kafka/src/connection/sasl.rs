@@ -108,7 +108,8 @@ impl Authentication {
         if head.key == ApiKey::SaslHandshake {
             let wanted = SaslHandshakeRequest::decode(&mut body, caller.version).ok()?.mechanism;
             let chosen = MECHANISMS.into_iter().find(|known| wanted == **known);
-            (self.step, self.is_raw) = (chosen.map_or(Step::Failed, Step::First), caller.version == 0);
+            self.step = chosen.map_or(Step::Failed, Step::First);
+            self.is_raw = caller.version == 0;
             let error_code = chosen.map_or(Code::UnsupportedSaslMechanism.code(), |_| 0);
             return head.respond(&build!(SaslHandshakeResponse {
                 error_code,
@@ -124,7 +125,8 @@ impl Authentication {
         {
             return None;
         }
-        let (error_code, error_message) = (done.code(), done.message());
+        let error_code = done.code();
+        let error_message = done.message();
         let (auth_bytes, session_lifetime_ms) = done.unwrap_or_default();
         head.respond(&build!(SaslAuthenticateResponse {
             error_code,
@@ -141,8 +143,8 @@ impl Authentication {
 
     /// Takes one message of the exchange. Returns the answer, and when the client has to authenticate again.
     async fn take(&mut self, caller: &Caller, seat: &Seat, token: &[u8]) -> Result<(Bytes, i64), Fault> {
-        let (step, malformed) =
-            (std::mem::replace(&mut self.step, Step::Failed), || failed("malformed SASL message"));
+        let step = std::mem::replace(&mut self.step, Step::Failed);
+        let malformed = || failed("malformed SASL message");
         let token = str::from_utf8(token).map_err(|_| malformed())?;
         let (namespace, credentials, answer) = match step {
             Step::None | Step::Failed => {
@@ -181,7 +183,8 @@ impl Authentication {
                 tokio::time::sleep(Duration::from_millis(25)).await;
             }
         }
-        let (context, service) = (admitted.map_err(refused)?, caller.service());
+        let context = admitted.map_err(refused)?;
+        let service = caller.service();
         let user = context.principal().caller().map(|it| it.user);
         if self
             .admitted
@@ -208,7 +211,8 @@ pub(super) type Claim = (Option<String>, Credentials, String);
 /// RFC 4616. The password may be a token.
 fn plain(message: &str) -> Option<Claim> {
     let [acting_as, name, password] = *Vec::from_iter(message.split('\0')) else { return None };
-    let ((namespace, user), secret) = (split_name(name), Secret::new(password.into()));
+    let (namespace, user) = split_name(name);
+    let secret = Secret::new(password.into());
     let is_token = user_of(&secret).is_some() || jwt::is_one(&secret) || user.is_empty();
     let credentials =
         if is_token { Credentials::Token(secret) } else { Credentials::Password(user.into(), secret) };

@@ -81,11 +81,11 @@ impl Exchange {
     }
 
     pub(super) fn finish(self, last: &str) -> Result<Claim, Fault> {
-        let (wrong, Scram { bits, stored_key, server_key, .. }) =
-            (|| failed("invalid credentials"), self.verifier);
+        let wrong = || failed("invalid credentials");
+        let Scram { bits, stored_key, server_key, .. } = self.verifier;
         let (unproven, proof) = last.rsplit_once(",p=").ok_or_else(wrong)?;
-        let (said, proof) =
-            (format!("{},{unproven}", self.said), STANDARD.decode(proof).map_err(|_| wrong())?);
+        let said = format!("{},{unproven}", self.said);
+        let proof = STANDARD.decode(proof).map_err(|_| wrong())?;
         let signature = sign(bits, &stored_key, said.as_bytes());
         let client_key = Vec::from_iter(proof.iter().zip(&signature).map(|(one, other)| one ^ other));
         // librdkafka before 2.6.1 repeats its own nonce in front.
@@ -94,8 +94,8 @@ impl Exchange {
         if !has_nonce || !is_bound || !bool::from(hash(bits, &client_key).ct_eq(&stored_key)) {
             return Err(wrong());
         }
-        let ((namespace, user), signature) =
-            (split_name(&self.name), sign(bits, &server_key, said.as_bytes()));
+        let (namespace, user) = split_name(&self.name);
+        let signature = sign(bits, &server_key, said.as_bytes());
         let answer = format!("v={}", STANDARD.encode(signature));
         Ok((namespace.map(str::to_owned), Credentials::Scram(user.into(), stored_key), answer))
     }
@@ -176,7 +176,9 @@ pub(super) async fn describe(
     request: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
     let list = async {
-        let (context, mut all, mut after) = (admit(caller).await?, BTreeMap::new(), String::new());
+        let context = admit(caller).await?;
+        let mut all = BTreeMap::new();
+        let mut after = String::new();
         loop {
             let (page, more) = caller.service().users(&context, &after, PAGE_MAX).await?;
             after = page.last().map(|last| last.name.clone()).unwrap_or_default();
@@ -189,7 +191,9 @@ pub(super) async fn describe(
         }
     };
     let all = list.await.map_err(of_cluster);
-    let (error_code, error_message, all) = (all.code(), all.message(), all.unwrap_or_default());
+    let error_code = all.code();
+    let error_message = all.message();
+    let all = all.unwrap_or_default();
     let named = BTreeSet::from_iter(request.users.iter().flatten().map(|it| it.name.as_str()));
     let names = if named.is_empty() { all.keys().map(String::as_str).collect() } else { named };
     let describe = |name: &str| {

@@ -33,7 +33,8 @@ const DESCRIBED_FACTOR: usize = 8;
 const CHANGE: &[Permission] = &[Permission::Consume, Permission::Manage];
 
 pub(crate) async fn list(caller: &Caller, request: ListGroupsRequest) -> ListGroupsResponse {
-    let (service, mut groups) = (caller.service(), Vec::new());
+    let service = caller.service();
+    let mut groups = Vec::new();
     // Clients ask every node, and join the answers.
     if service.other_leader(caller.home_shard()).await.is_some() {
         return ListGroupsResponse::default();
@@ -68,7 +69,8 @@ pub(crate) async fn list(caller: &Caller, request: ListGroupsRequest) -> ListGro
             caller.reserve(ITEM_BYTES + 2 * (name.len() + group.protocol_type.len()))?;
             let kind = ["classic", "consumer", "share"][group.kind() as usize];
             if state != "Dead" && passes(&states, state) && passes(&types, kind) {
-                let (group_id, protocol_type) = (GroupId(name.into()), group.protocol_type.into());
+                let group_id = GroupId(name.into());
+                let protocol_type = group.protocol_type.into();
                 groups.push(build!(ListedGroup {
                     group_id,
                     protocol_type,
@@ -185,7 +187,8 @@ macro_rules! describe {
                     .filter(is_one)
                     .ok_or_else(|| Fault::new(Code::GroupIdNotFound, "there is no such group of this type"))
             });
-            let (error_code, error_message) = (found.code(), found.message());
+            let error_code = found.code();
+            let error_message = found.message();
             let (group, state, authorized_operations) =
                 found.unwrap_or_else(|_| (Group::default(), "", NOT_ASKED));
             let names = BTreeMap::from_iter(group.topics.iter().map(|it| (it.id(), topic_name(&it.name))));
@@ -257,7 +260,8 @@ pub(crate) async fn delete(caller: &Caller, request: DeleteGroupsRequest) -> Del
 }
 
 async fn delete_one(caller: &Caller, name: &str) -> Result<(), Fault> {
-    let (service, context) = (caller.service(), admit(caller, CHANGE, name).await?);
+    let service = caller.service();
+    let context = admit(caller, CHANGE, name).await?;
     if is_missing(caller, &context, name).await? {
         return Err(Code::GroupIdNotFound.into());
     }

@@ -39,7 +39,8 @@ impl Live {
         if if before.revoking.is_empty() { is_settled } else { !has_given_up } {
             return;
         }
-        let (mut member, is_shared) = (before.clone(), self.group.kind() == Kind::Share);
+        let mut member = before.clone();
+        let is_shared = self.group.kind() == Kind::Share;
         let is_kept = |it: &Partition| is_shared || before.target.binary_search(it).is_ok();
         (member.assigned, member.revoking) = before.assigned.iter().copied().partition(is_kept);
         self.revocations.remove(id);
@@ -49,7 +50,8 @@ impl Live {
                 BTreeSet::from_iter(others.flat_map(|(_, it)| it.assigned.iter().chain(&it.revoking)));
             member.assigned = member.target.iter().filter(|it| !taken.contains(it)).copied().collect();
             if member.epoch != self.group.generation {
-                (member.previous_epoch, member.epoch) = (member.epoch, self.group.generation);
+                member.previous_epoch = member.epoch;
+                member.epoch = self.group.generation;
             }
         } else {
             self.revocations.insert(id.into(), self.now + millis(member.rebalance_ms));
@@ -63,7 +65,8 @@ impl Live {
 
 /// The partitions of each member, in the order of their ids.
 fn targets(group: &Group) -> Vec<Vec<Partition>> {
-    let (members, mut all) = (Vec::from_iter(&group.members), vec![Vec::new(); group.members.len()]);
+    let members = Vec::from_iter(&group.members);
+    let mut all = vec![Vec::new(); group.members.len()];
     let subscribers = |topic: &Topic| {
         Vec::from_iter(
             (0..members.len()).filter(|at| members[*at].1.matched.binary_search(&topic.name).is_ok()),
@@ -102,7 +105,8 @@ fn uniform(members: &[&Member], topics: &[(&Topic, Vec<usize>)]) -> Vec<Vec<Part
     let mut loads = vec![0; members.len()];
     owners.values().for_each(|at| loads[*at] += 1);
     // Partitions without an owner go first, since placing them may make a move unnecessary.
-    let (mut may_move, mut has_moved) = (false, true);
+    let mut may_move = false;
+    let mut has_moved = true;
     while has_moved {
         has_moved = !may_move;
         for (one, subscribers) in each() {
@@ -113,7 +117,8 @@ fn uniform(members: &[&Member], topics: &[(&Topic, Vec<usize>)]) -> Vec<Vec<Part
             };
             if owner.is_none_or(|owner| may_move && loads[owner] > loads[idlest] + 1) {
                 owner.inspect(|owner| loads[*owner] -= 1);
-                (loads[idlest], has_moved) = (loads[idlest] + 1, true);
+                loads[idlest] += 1;
+                has_moved = true;
                 owners.insert(one, idlest);
             }
         }

@@ -77,7 +77,8 @@ impl Member {
     /// The topics in its metadata, if it is a consumer.
     pub(super) fn subscription(&self) -> Option<Vec<&str>> {
         let mut from = Reader(&self.protocols.first()?.metadata);
-        let (_version, count) = (from.i16()?, from.i32()?);
+        let _version = from.i16()?;
+        let count = from.i32()?;
         let mut topic = || from.i16().and_then(|length| str::from_utf8(from.nullable(length.into())??).ok());
         let mut topics = (0..count).map(|_| topic()).collect::<Option<Vec<_>>>()?;
         topics.sort_unstable();
@@ -105,7 +106,8 @@ impl Live {
         if !is_new && !is_promised {
             self.touch(&id, member.instance.as_deref())?;
         }
-        let (was_empty, leader) = (self.group.members.is_empty(), self.group.leader.clone());
+        let was_empty = self.group.members.is_empty();
+        let leader = self.group.leader.clone();
         let before = match &replaced {
             Some(old) => self.forget(old, Code::FencedInstanceId),
             None => self.group.members.get(&id).cloned(),
@@ -120,7 +122,8 @@ impl Live {
         member.assignment = before.map(|old| old.assignment).unwrap_or_default();
         self.sessions.insert(id.clone(), self.now + millis(member.session_ms));
         self.group.members.insert(id.clone(), member);
-        (self.group.protocol_type, self.has_grown) = (protocol_type, true);
+        self.group.protocol_type = protocol_type;
+        self.has_grown = true;
         if replaced.as_ref() == Some(&leader) {
             self.group.leader.clone_from(&id);
         }
@@ -128,7 +131,8 @@ impl Live {
             (Phase::Stable, true, true) => {
                 self.store();
                 // An older leader would assign anew, so it is not told that it leads.
-                let (joined, skips_assignment) = (self.joined(&id), version >= 9 && self.group.leader == id);
+                let joined = self.joined(&id);
+                let skips_assignment = version >= 9 && self.group.leader == id;
                 let joined =
                     if skips_assignment { joined } else { Joined { leader, members: Vec::new(), ..joined } };
                 return Ok(ready(Ok(Joined { skips_assignment, ..joined })));
@@ -223,7 +227,8 @@ impl Live {
             self.forget(&id, Code::UnknownMemberId);
         }
         if self.group.members.is_empty() {
-            (self.group.generation, self.phase) = (self.group.generation + 1, Phase::Stable);
+            self.group.generation = self.group.generation + 1;
+            self.phase = Phase::Stable;
             (self.group.protocol, self.group.leader) = Default::default();
             return self.store();
         }
@@ -234,8 +239,8 @@ impl Live {
         if !self.waiters.joining.contains_key(&self.group.leader) {
             self.group.leader.clone_from(first);
         }
-        (self.group.protocol, self.phase) =
-            (self.choose_protocol(), Phase::Syncing(self.rebalance_timeout()));
+        self.group.protocol = self.choose_protocol();
+        self.phase = Phase::Syncing(self.rebalance_timeout());
         self.group.generation += 1;
         for (id, waiter) in std::mem::take(&mut self.waiters.joining) {
             drop(self.touch(&id, None));
@@ -245,7 +250,8 @@ impl Live {
 
     /// Each member votes for its favourite among those that all have.
     fn choose_protocol(&self) -> String {
-        let (members, mut votes) = (&self.group.members, BTreeMap::<&str, usize>::new());
+        let members = &self.group.members;
+        let mut votes = BTreeMap::<&str, usize>::new();
         let offered = members.values().take(1).flat_map(|first| &first.protocols).map(|it| it.name.as_str());
         let common =
             Vec::from_iter(offered.filter(|name| members.values().all(|it| it.metadata(name).is_some())));

@@ -31,7 +31,8 @@ pub(crate) async fn keep_expiring(gateway: Arc<Shared>) {
 }
 
 async fn expire_all(gateway: &Arc<Shared>, namespace: String) -> Result<(), Fault> {
-    let (context, mut all) = (gateway.service.admit_node(namespace)?, Vec::new());
+    let context = gateway.service.admit_node(namespace)?;
+    let mut all = Vec::new();
     ledger::states(&gateway.service, &context, &ledger::prefix(KIND), |_, group: Group| all.push(group.name))
         .await?;
     for name in all {
@@ -42,7 +43,8 @@ async fn expire_all(gateway: &Arc<Shared>, namespace: String) -> Result<(), Faul
 
 /// Loading a group also starts the sessions of members that an earlier leader had.
 async fn expire(gateway: &Arc<Shared>, context: &Context, name: &str) -> Result<(), Fault> {
-    let (service, prefix) = (&gateway.service, offsets::committed(name));
+    let service = &gateway.service;
+    let prefix = offsets::committed(name);
     // A group may have been active in the history that was lost.
     let lost_at_ms = service.loss_time_ms(context, 0)?.unwrap_or(0);
     let is_old = |at_ms: u64| at_ms.max(lost_at_ms) + RETENTION_MS <= service.time_ms(context);
@@ -51,7 +53,8 @@ async fn expire(gateway: &Arc<Shared>, context: &Context, name: &str) -> Result<
         live.state_name() == "Empty" && live.group.kind() != Kind::Share && is_old(live.group.changed_at_ms)
     };
     let (was_idle, fence) = with(gateway, context, name, |live| Ok(is_idle(live))).await?;
-    let (mut expired, mut has_others) = (Vec::new(), false);
+    let mut expired = Vec::new();
+    let mut has_others = false;
     for offset in offsets::read(service, context, &prefix).await? {
         match was_idle && is_old(offset.committed_at_ms) || !offset.is_current(service, context)? {
             true => expired.push(offset),

@@ -80,8 +80,9 @@ pub(crate) async fn consumer(
     };
     let done =
         heartbeat(caller, &request.group_id, Kind::Consumer, beat).await.map_err(Fault::of_coordinator);
-    let (error_code, error_message, member_id) =
-        (done.code(), done.message(), done.is_ok().then(|| id.into()));
+    let error_code = done.code();
+    let error_message = done.message();
+    let member_id = done.is_ok().then(|| id.into());
     let (member_epoch, assigned, heartbeat_interval_ms) = done.unwrap_or_default();
     let listed = |(topic_id, partitions)| build!(of_consumer::TopicPartitions { topic_id, partitions });
     let assignment = assigned.map(|all| {
@@ -101,11 +102,13 @@ pub(crate) async fn share(
     caller: &Caller,
     request: ShareGroupHeartbeatRequest,
 ) -> ShareGroupHeartbeatResponse {
-    let (id, topics) = (request.member_id.to_string(), names(request.subscribed_topic_names));
+    let id = request.member_id.to_string();
+    let topics = names(request.subscribed_topic_names);
     let beat = Beat { id, epoch: request.member_epoch, topics, ..Beat::default() };
     let done = heartbeat(caller, &request.group_id, Kind::Share, beat).await.map_err(Fault::of_coordinator);
-    let (error_code, error_message, member_id) =
-        (done.code(), done.message(), Some(text(&request.member_id)));
+    let error_code = done.code();
+    let error_message = done.message();
+    let member_id = Some(text(&request.member_id));
     let (member_epoch, assigned, heartbeat_interval_ms) = done.unwrap_or_default();
     let listed = |(topic_id, partitions)| build!(of_share::TopicPartitions { topic_id, partitions });
     let assignment = assigned
@@ -141,7 +144,8 @@ async fn heartbeat(caller: &Caller, name: &str, kind: Kind, beat: Beat) -> Resul
         if !live.become_a(kind) {
             return Err(in_use());
         }
-        let (id, answer) = (beat.id.clone(), live.beat(beat, caller, matched)?);
+        let id = beat.id.clone();
+        let answer = live.beat(beat, caller, matched)?;
         let member = live.group.members.get(&id).filter(|_| kind == Kind::Share);
         to_share = member.map(|it| (it.matched.clone(), live.group.configs.clone()));
         Ok(answer)
@@ -203,8 +207,8 @@ async fn subscribe(
 
 impl Live {
     fn beat(&mut self, beat: Beat, caller: &Caller, topics: Vec<Topic>) -> Result<Answer, Fault> {
-        let (id, prefix) =
-            (beat.id.as_str(), if self.group.kind() == Kind::Share { "share" } else { "consumer" });
+        let id = beat.id.as_str();
+        let prefix = if self.group.kind() == Kind::Share { "share" } else { "consumer" };
         let [session_ms, interval_ms] = ["session.timeout.ms", "heartbeat.interval.ms"]
             .map(|it| self.configs().number(&format!("{prefix}.{it}")));
         let (mut member, replaced) = self.find_member(&beat)?;

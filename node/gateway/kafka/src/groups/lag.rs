@@ -21,13 +21,15 @@ pub(crate) async fn offsets(
     context: Context,
     group: String,
 ) -> Result<(Vec<GroupOffset>, bool), QueryError> {
-    let (service, prefix) =
-        (&gateway.service, if group.is_empty() { KAFKA_OFFSET_PREFIX.into() } else { committed(&group) });
-    let (mut all, mut after, mut has_more) = (Vec::<Offset>::new(), String::new(), true);
+    let service = &gateway.service;
+    let prefix = if group.is_empty() { KAFKA_OFFSET_PREFIX.into() } else { committed(&group) };
+    let mut all = Vec::<Offset>::new();
+    let mut after = String::new();
+    let mut has_more = true;
     while has_more && all.len() < OFFSETS_MAX {
         let page = service.ledger(&context, &prefix, &after)?;
-        (after, has_more) =
-            (page.entries.last().map(|last| last.key.clone()).unwrap_or_default(), page.has_more);
+        after = page.entries.last().map(|last| last.key.clone()).unwrap_or_default();
+        has_more = page.has_more;
         let is_visible = |it: &Offset| {
             permit(&context, LOOK, &it.group).is_ok() && it.is_current(service, &context) == Ok(true)
         };

@@ -125,13 +125,15 @@ fn slot(gateway: &Arc<Shared>, context: &Context, name: &str) -> Result<Arc<Slot
     if let Some(slot) = slots.get(&key) {
         return Ok(Arc::clone(slot));
     }
-    let (slot, own) = (Arc::<Slot>::default(), gateway.service.admit_node(key.0.clone())?);
+    let slot = Arc::<Slot>::default();
+    let own = gateway.service.admit_node(key.0.clone())?;
     gateway.spawn(keep_time(Arc::clone(gateway), own, key.clone(), Arc::clone(&slot)));
     Ok(Arc::clone(slots.entry(key).or_insert(slot)))
 }
 
 async fn load(gateway: &Shared, context: &Context, name: &str, known: Option<Held>) -> Result<Held, Fault> {
-    let (service, share) = (&gateway.service, gateway.groups.budget.share(context.namespace()));
+    let service = &gateway.service;
+    let share = gateway.groups.budget.share(context.namespace());
     let term = (context.shard(), service.term(context)?);
     let mut held = match known.filter(|held| held.term == term) {
         Some(held) => held,
@@ -144,7 +146,8 @@ async fn load(gateway: &Shared, context: &Context, name: &str, known: Option<Hel
             Held { term, live: Live::new(name, group, place.version != 0, share), place, permit }
         }
     };
-    (held.live.now, held.live.now_ms) = (Instant::now(), service.time_ms(context));
+    held.live.now = Instant::now();
+    held.live.now_ms = service.time_ms(context);
     held.live.advance();
     Ok(held)
 }

@@ -158,9 +158,11 @@ pub(crate) async fn store(
     offsets: Vec<Offset>,
     transaction: Option<(i64, Fence)>,
 ) -> Result<Vec<i16>, Fault> {
-    let (service, context) = (caller.service(), admit(caller, USE, group).await?);
+    let service = caller.service();
+    let context = admit(caller, USE, group).await?;
     let mut is_current = false;
-    let (mut codes, mut valid) = (Vec::new(), BTreeMap::new());
+    let mut codes = Vec::new();
+    let mut valid = BTreeMap::new();
     for offset in offsets {
         consume_budget().await;
         if !is_current && service.log(&context, &offset.topic).is_err() {
@@ -231,7 +233,8 @@ pub(crate) async fn resolve(
     commits: bool,
     fence: Fence,
 ) -> Result<(), Fault> {
-    let (from, to) = (pending(group, Some(producer)), committed(group));
+    let from = pending(group, Some(producer));
+    let to = committed(group);
     let mut offsets = read(service, context, &from).await?;
     for offset in &mut offsets {
         consume_budget().await;
@@ -248,7 +251,8 @@ pub(crate) async fn resolve(
 /// The code of each offset, or the same for all.
 pub(crate) fn codes(stored: Result<Vec<i16>, Fault>) -> impl FnMut() -> i16 {
     let stored = stored.map_err(Fault::of_coordinator);
-    let (for_all, mut each) = (stored.code(), stored.unwrap_or_default().into_iter());
+    let for_all = stored.code();
+    let mut each = stored.unwrap_or_default().into_iter();
     move || each.next().unwrap_or(for_all)
 }
 
@@ -266,14 +270,15 @@ async fn store_request(caller: &Caller, request: &OffsetCommitRequest) -> Result
             )
         }));
     }
-    let (generation, instance) =
-        (request.generation_id_or_member_epoch, request.group_instance_id.as_deref());
+    let generation = request.generation_id_or_member_epoch;
+    let instance = request.group_instance_id.as_deref();
     let by = Committer { generation, member: &request.member_id, instance, is_transactional: false };
     store(caller, (&request.group_id, by), offsets, None).await
 }
 
 pub(crate) async fn commit(caller: &Caller, request: OffsetCommitRequest) -> OffsetCommitResponse {
-    let (mut next, mut topics) = (codes(store_request(caller, &request).await), Vec::new());
+    let mut next = codes(store_request(caller, &request).await);
+    let mut topics = Vec::new();
     for topic in request.topics {
         let each = topic.partitions.iter().map(|it| {
             build!(OffsetCommitResponsePartition { partition_index: it.partition_index, error_code: next() })
@@ -292,7 +297,8 @@ async fn find(
     wanted: Option<&[(&str, &[i32])]>,
     needs_stable: bool,
 ) -> Result<Found, Fault> {
-    let (service, context) = (caller.service(), caller.home().await?);
+    let service = caller.service();
+    let context = caller.home().await?;
     permit(&context, LOOK, group)?;
     let counts = Vec::from_iter(wanted.into_iter().flatten().map(|(topic, each)| (*topic, each.len())));
     caller.spend_on_partitions(counts).await?;
@@ -374,7 +380,8 @@ pub(crate) async fn fetch(caller: &Caller, request: OffsetFetchRequest) -> Offse
             fetch_group!(caller, request, request, OffsetFetchResponseTopic, OffsetFetchResponsePartition);
         return build!(OffsetFetchResponse { error_code, topics });
     }
-    let (mut groups, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut groups = Vec::new();
+    let mut seen = BTreeSet::new();
     for asked in request.groups.iter().filter(|it| seen.insert(it.group_id.as_str())) {
         let (error_code, topics) =
             fetch_group!(caller, request, asked, OffsetFetchResponseTopics, OffsetFetchResponsePartitions);
@@ -408,12 +415,14 @@ fn subscribed(live: &mut Live) -> Result<BTreeSet<String>, Fault> {
 
 pub(crate) async fn delete(caller: &Caller, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
     let delete = async {
-        let (service, group) = (caller.service(), request.group_id.as_str());
+        let service = caller.service();
+        let group = request.group_id.as_str();
         let context = admit(caller, USE, group).await?;
         let counts = Vec::from_iter(request.topics.iter().map(|it| (it.name.as_str(), it.partitions.len())));
         caller.spend_on_partitions(counts).await?;
-        let ((in_use, fence), mut topics, mut offsets) =
-            (with(&caller.gateway, &context, group, subscribed).await?, Vec::new(), BTreeMap::new());
+        let (in_use, fence) = with(&caller.gateway, &context, group, subscribed).await?;
+        let mut topics = Vec::new();
+        let mut offsets = BTreeMap::new();
         for topic in &request.topics {
             consume_budget().await;
             let allowed = caller::permit(&context, Permission::Consume, &topic.name)

@@ -40,14 +40,15 @@ async fn answer<T>(caller: &Caller, waits: Result<Receiver<Result<T, Code>>, Fau
 }
 
 pub(crate) async fn join(caller: &Caller, request: JoinGroupRequest) -> JoinGroupResponse {
-    let (instance, is_new) =
-        (request.group_instance_id.as_deref().map(str::to_owned), request.member_id.is_empty());
+    let instance = request.group_instance_id.as_deref().map(str::to_owned);
+    let is_new = request.member_id.is_empty();
     let made_up = || {
         let unique = uuid::Uuid::from_bytes(caller.service().random_id());
         format!("{}-{unique}", instance.as_ref().unwrap_or(&caller.client_id))
     };
     let id = if is_new { made_up() } else { request.member_id.to_string() };
-    let (session_ms, rebalance_ms) = (request.session_timeout_ms, request.rebalance_timeout_ms);
+    let session_ms = request.session_timeout_ms;
+    let rebalance_ms = request.rebalance_timeout_ms;
     let protocols = request
         .protocols
         .iter()
@@ -119,7 +120,8 @@ pub(crate) async fn sync(caller: &Caller, request: SyncGroupRequest) -> SyncGrou
     let waits = waits.await;
     drop(request);
     let synced = answer(caller, waits).await;
-    let (error_code, assignment) = (synced.code(), synced.unwrap_or_default());
+    let error_code = synced.code();
+    let assignment = synced.unwrap_or_default();
     build!(SyncGroupResponse { error_code, protocol_type: protocol.0, protocol_name: protocol.1, assignment })
 }
 

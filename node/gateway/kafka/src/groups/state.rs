@@ -205,7 +205,8 @@ impl Live {
 
     /// Has it stored before the request is answered.
     pub(super) fn store(&mut self) {
-        (self.is_dirty, self.exists) = (true, true);
+        self.is_dirty = true;
+        self.exists = true;
     }
 
     pub(super) fn delete(&mut self) {
@@ -216,7 +217,8 @@ impl Live {
     }
 
     pub(super) fn stored(&mut self) -> Vec<u8> {
-        (self.group.is_rebalancing, self.group.changed_at_ms) = (self.phase != Phase::Stable, self.now_ms);
+        self.group.is_rebalancing = self.phase != Phase::Stable;
+        self.group.changed_at_ms = self.now_ms;
         if self.exists { self.group.encode_to_vec() } else { Vec::new() }
     }
 
@@ -300,8 +302,8 @@ impl Live {
     }
 
     pub(super) fn check_commit(&mut self, by: Committer<'_>) -> Result<(), Fault> {
-        let (kind, is_anonymous) =
-            (self.group.kind(), by.generation < 0 && by.member.is_empty() && by.instance.is_none());
+        let kind = self.group.kind();
+        let is_anonymous = by.generation < 0 && by.member.is_empty() && by.instance.is_none();
         if kind == Kind::Share {
             return Err(Code::GroupIdNotFound.into());
         }

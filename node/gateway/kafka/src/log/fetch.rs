@@ -129,9 +129,11 @@ pub(crate) async fn fetch(caller: &Caller, mut request: FetchRequest) -> FetchRe
 
 /// Returns the response, the size of its records, and whether a partition has an error.
 fn read_all(caller: &Caller, request: &FetchRequest, sources: &[Source]) -> (FetchResponse, usize, bool) {
-    let (mut sources, mut bytes, mut has_failed) = (sources.iter(), 0, false);
-    let (bytes_max, is_committed) =
-        (FETCH_BYTES_MAX.min(request.max_bytes.max(0) as usize), request.isolation_level == 1);
+    let mut sources = sources.iter();
+    let mut bytes = 0;
+    let mut has_failed = false;
+    let bytes_max = FETCH_BYTES_MAX.min(request.max_bytes.max(0) as usize);
+    let is_committed = request.isolation_level == 1;
     let mut gap_reads = 0;
     let mut responses = Vec::new();
     for topic in &request.topics {
@@ -143,11 +145,13 @@ fn read_all(caller: &Caller, request: &FetchRequest, sources: &[Source]) -> (Fet
             let read = source
                 .and_then(|(context, _)| read(caller, (context, &topic.topic), one, wanted, &mut gap_reads));
             let read = read.map_err(Fault::of_read);
-            let (partition_index, error_code) = (one.partition, read.code());
+            let partition_index = one.partition;
+            let error_code = read.code();
             let offset =
                 |of: fn(&LogBounds) -> u64| read.as_ref().map_or(-1, |(bounds, _)| of(bounds).cast_signed());
             let records = read.as_ref().map(|(_, records)| records.clone()).unwrap_or_default();
-            (bytes, has_failed) = (bytes + records.len(), has_failed || read.is_err());
+            bytes = bytes + records.len();
+            has_failed = has_failed || read.is_err();
             partitions.push(build!(PartitionData {
                 partition_index,
                 error_code,

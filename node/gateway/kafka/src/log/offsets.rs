@@ -32,8 +32,9 @@ const LATEST_TIERED: i64 = -5;
 const PAGE_BYTES: usize = 256 << 10;
 
 pub(crate) async fn list(caller: &Caller, request: ListOffsetsRequest) -> ListOffsetsResponse {
-    let (mut led, mut topics, is_committed) =
-        (caller.partitions(true), Vec::new(), request.isolation_level == 1);
+    let mut led = caller.partitions(true);
+    let mut topics = Vec::new();
+    let is_committed = request.isolation_level == 1;
     for topic in request.topics {
         let mut partitions = Vec::new();
         for one in topic.partitions {
@@ -54,7 +55,8 @@ pub(crate) async fn list(caller: &Caller, request: ListOffsetsRequest) -> ListOf
                 }
             };
             let found = find.await.map_err(Fault::of_read);
-            let (error_code, (timestamp, offset)) = (found.code(), found.unwrap_or((-1, -1)));
+            let error_code = found.code();
+            let (timestamp, offset) = found.unwrap_or((-1, -1));
             let leader_epoch = if caller.version >= 4 && offset >= 0 { LEADER_EPOCH } else { -1 };
             let partition_index = one.partition_index;
             partitions.push(build!(ListOffsetsPartitionResponse {
@@ -113,7 +115,8 @@ async fn search(
     is_committed: bool,
 ) -> Result<(i64, i64), Fault> {
     let service = caller.service();
-    let (mut from_time_ms, mut found) = (time.max(0).cast_unsigned(), (-1, -1));
+    let mut from_time_ms = time.max(0).cast_unsigned();
+    let mut found = (-1, -1);
     // The records of an ordinary queue may have event times that its index lacks.
     let mut offset = if log.settings.is_some() {
         service.offset_at(context, &log.name, from_time_ms)?
@@ -133,7 +136,8 @@ async fn search(
             for (offset, message) in messages(stretch) {
                 let time_ms = Record::of(message).time_ms.unwrap_or(stretch.published_at_ms as i64);
                 if time_ms >= from_time_ms.cast_signed() {
-                    (found, from_time_ms) = ((time_ms, offset.cast_signed()), time_ms.cast_unsigned() + 1);
+                    found = (time_ms, offset.cast_signed());
+                    from_time_ms = time_ms.cast_unsigned() + 1;
                     if time != LATEST_TIME {
                         return Ok(found);
                     }
@@ -154,7 +158,8 @@ pub(crate) async fn for_leader_epoch(
     caller: &Caller,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
-    let (mut led, mut topics) = (caller.partitions(true), Vec::new());
+    let mut led = caller.partitions(true);
+    let mut topics = Vec::new();
     for topic in request.topics {
         let mut partitions = Vec::new();
         for partition in topic.partitions.iter().map(|one| one.partition) {
@@ -170,7 +175,8 @@ pub(crate) async fn for_leader_epoch(
 }
 
 pub(crate) async fn delete_records(caller: &Caller, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
-    let (mut led, mut topics) = (caller.partitions(true), Vec::new());
+    let mut led = caller.partitions(true);
+    let mut topics = Vec::new();
     for topic in request.topics {
         let mut partitions = Vec::new();
         for one in topic.partitions {
@@ -184,8 +190,9 @@ pub(crate) async fn delete_records(caller: &Caller, request: DeleteRecordsReques
                 Ok(caller.service().trim_log(&context, &topic.name, offset).await?.cast_signed())
             };
             let trimmed: Result<i64, Fault> = trim.await;
-            let (partition_index, error_code, low_watermark) =
-                (one.partition_index, trimmed.code(), trimmed.unwrap_or(-1));
+            let partition_index = one.partition_index;
+            let error_code = trimmed.code();
+            let low_watermark = trimmed.unwrap_or(-1);
             partitions.push(build!(DeleteRecordsPartitionResult {
                 partition_index,
                 error_code,

@@ -63,7 +63,8 @@ pub(crate) async fn start(
         unconfirmed,
         budget: DECOMPRESSED_BYTES_MAX,
     };
-    let (acks, mut topics) = (request.acks, Vec::new());
+    let acks = request.acks;
+    let mut topics = Vec::new();
     for (topic, batches) in request.topics {
         let mut pending = Vec::new();
         for (partition, batch) in batches {
@@ -79,7 +80,8 @@ pub(crate) async fn start(
     let throttle_time_ms = caller.throttle(Duration::ZERO);
     let memory = std::mem::take(&mut caller.usage.lock().memory);
     Some(Box::pin(async move {
-        let (mut responses, mut has_failed) = (Vec::new(), false);
+        let mut responses = Vec::new();
+        let mut has_failed = false;
         for (name, pending) in topics {
             let mut partition_responses = Vec::new();
             for (index, stored) in pending {
@@ -109,7 +111,8 @@ fn for_version(version: i16, fault: Fault) -> Fault {
 }
 
 fn answer(index: i32, stored: Stored) -> PartitionProduceResponse {
-    let (error_code, error_message) = (stored.code(), stored.message());
+    let error_code = stored.code();
+    let error_message = stored.message();
     let records = stored.as_ref().err().into_iter().flat_map(|fault| &fault.records);
     let record_errors = records.map(|at| build!(BatchIndexAndErrorMessage { batch_index: *at })).collect();
     let (base_offset, log_append_time_ms, log_start_offset) = stored.unwrap_or((-1, -1, -1));
@@ -142,8 +145,8 @@ impl Start<'_> {
             ((topic.to_owned(), partition, producer, epoch), first)
         });
         let follows = batch.clone().is_some_and(|(lane, first)| self.unconfirmed.begin(lane, first));
-        let (started, unconfirmed) =
-            (self.propose(topic, partition, bytes, follows).await, Arc::clone(self.unconfirmed));
+        let started = self.propose(topic, partition, bytes, follows).await;
+        let unconfirmed = Arc::clone(self.unconfirmed);
         Box::pin(async move {
             let stored = async { started?.await }.await;
             match batch {
@@ -204,11 +207,12 @@ impl Start<'_> {
         bytes: &[u8],
         follows: bool,
     ) -> Result<BoxFuture<'static, Stored>, Fault> {
-        let (service, (context, log)) =
-            (self.caller.service(), self.partitions.find(topic, partition).await?);
+        let service = self.caller.service();
+        let (context, log) = self.partitions.find(topic, partition).await?;
         permit(&context, Permission::Publish, topic)?;
         let configs = Configs::of(&log);
-        let (bytes_max, has_append_times) = (configs.number("max.message.bytes"), configs.has_append_times());
+        let bytes_max = configs.number("max.message.bytes");
+        let has_append_times = configs.has_append_times();
         if bytes.len() as i64 > bytes_max && log.settings.is_some() {
             return Err(Fault::new(
                 Code::MessageTooLarge,
@@ -239,12 +243,14 @@ impl Start<'_> {
         batch.append.sent_bytes = Some(self.counted_bytes(&log, bytes, &batch).await as u32);
         if let Some(sequence) = &mut batch.append.sequence {
             let id = sequence.is_transactional.then_some(self.transactional_id);
-            (sequence.follows, sequence.owner) = (follows, transactions::owner(&context, id));
+            sequence.follows = follows;
+            sequence.owner = transactions::owner(&context, id);
         }
-        let (start, of_record) = (log.bounds.start.cast_signed(), |fault: Fault| match fault.code {
+        let start = log.bounds.start.cast_signed();
+        let of_record = |fault: Fault| match fault.code {
             Code::InvalidRequest => Fault { code: Code::InvalidRecord, ..fault },
             _ => fault,
-        });
+        };
         let pending = service.append(&context, batch.append, batch.has_amqp_properties).await;
         let pending = pending.map_err(|error| of_record(error.into()))?;
         Ok(Box::pin(async move {

@@ -76,7 +76,8 @@ pub(crate) async fn subscribe(
     (group, topic): (&str, &str),
     configs: &[LogConfig],
 ) -> Result<bool, Fault> {
-    let (name, configs) = (subscription(group), Configs::new(settings::GROUP, configs));
+    let name = subscription(group);
+    let configs = Configs::new(settings::GROUP, configs);
     if is_subscribed(service, context, group, topic) {
         return Ok(false);
     }
@@ -214,9 +215,10 @@ impl Session {
             leases.retain(|_, (_, until)| *until > now);
             !leases.is_empty()
         });
-        let (mut count, mut bytes) =
-            (request.max_records.max(0) as u32, FETCH_BYTES_MAX.min(request.max_bytes.max(0) as usize));
-        let (mut found, mut interval) = (BTreeMap::new(), *LOOK_INTERVAL.start());
+        let mut count = request.max_records.max(0) as u32;
+        let mut bytes = FETCH_BYTES_MAX.min(request.max_bytes.max(0) as usize);
+        let mut found = BTreeMap::new();
+        let mut interval = *LOOK_INTERVAL.start();
         let may_wait = caller.park();
         while count > 0 && bytes > 0 && !sources.is_empty() {
             let changes = Vec::from_iter(
@@ -238,7 +240,8 @@ impl Session {
                 };
                 if let Some(acquired) = acquired.await.transpose() {
                     let (more, size) = acquired.as_ref().map_or((0, 0), |it| (it.count, it.records.len()));
-                    (count, bytes) = (count.saturating_sub(more), bytes.saturating_sub(size));
+                    count = count.saturating_sub(more);
+                    bytes = bytes.saturating_sub(size);
                     found.insert(*key, acquired.map_err(Fault::of_read));
                 }
             }
@@ -277,7 +280,8 @@ fn by_topic<T>(all: impl IntoIterator<Item = (Key, T)>) -> BTreeMap<Uuid, Vec<T>
 }
 
 pub(crate) async fn fetch(caller: &Caller, request: ShareFetchRequest) -> ShareFetchResponse {
-    let (epoch, mut acks) = (request.share_session_epoch, acks!(request));
+    let epoch = request.share_session_epoch;
+    let mut acks = acks!(request);
     let mut session =
         match enter(caller, (request.group_id.as_ref(), request.member_id.as_ref()), epoch, acks.len()).await
         {
@@ -302,15 +306,18 @@ pub(crate) async fn fetch(caller: &Caller, request: ShareFetchRequest) -> ShareF
     acks.retain(|_, acks| !acks.is_empty());
     for (key, done) in session.acknowledge(caller, acks).await {
         let data = all.entry(key).or_insert_with(|| new(&key));
-        (data.acknowledge_error_code, data.acknowledge_error_message) = (done.code(), done.message());
+        data.acknowledge_error_code = done.code();
+        data.acknowledge_error_message = done.message();
     }
-    let (acquired, mut lease_ms) =
-        (if epoch == CLOSES { BTreeMap::new() } else { session.acquire(caller, &request).await }, 0);
+    let acquired = if epoch == CLOSES { BTreeMap::new() } else { session.acquire(caller, &request).await };
+    let mut lease_ms = 0;
     for (key, acquired) in acquired {
         let data = all.entry(key).or_insert_with(|| new(&key));
-        (data.error_code, data.error_message) = (acquired.code(), acquired.message());
+        data.error_code = acquired.code();
+        data.error_message = acquired.message();
         let acquired = acquired.unwrap_or_default();
-        (data.records, data.acquired_records) = (Some(acquired.records), acquired.ranges);
+        data.records = Some(acquired.records);
+        data.acquired_records = acquired.ranges;
         lease_ms = lease_ms.max(acquired.lease_ms);
     }
     leave(caller, session, epoch).await;
@@ -340,7 +347,8 @@ pub(crate) async fn acknowledge(
         Ok::<_, Fault>(results)
     };
     let done = acknowledge.await;
-    let (error_code, error_message) = (done.code(), done.message());
+    let error_code = done.code();
+    let error_message = done.message();
     let told = |(key, done): (Key, Result<(), Fault>)| {
         (
             key,

@@ -60,7 +60,8 @@ impl Source {
     ) -> BTreeMap<Key, Result<Self, Fault>> {
         let keys = Vec::from_iter(keys);
         let names = names_in_replicas(caller, keys.clone()).await;
-        let (mut led, mut found) = (caller.partitions(false), BTreeMap::new());
+        let mut led = caller.partitions(false);
+        let mut found = BTreeMap::new();
         for key @ (topic, partition) in keys {
             let find = async {
                 let (context, log) =
@@ -88,7 +89,8 @@ impl Source {
         (bytes, needs_one): (usize, bool),
         leases: &mut Leases,
     ) -> Result<Option<Acquired>, Fault> {
-        let (service, queue) = (caller.service(), self.log.name.clone());
+        let service = caller.service();
+        let queue = self.log.name.clone();
         service.term(&self.context)?;
         // Even an empty receive costs log entries. The next heartbeat creates a missing subscription.
         match service.ready(&self.context, &queue, &self.subscription) {
@@ -122,7 +124,8 @@ impl Source {
         for (position, token, attempt, left_ms) in leased {
             let offset = (position - self.log.bounds.base).cast_signed();
             leases.insert(offset, (token, Instant::now() + Duration::from_millis(left_ms)));
-            (acquired.count, acquired.lease_ms) = (acquired.count + 1, acquired.lease_ms.max(left_ms));
+            acquired.count = acquired.count + 1;
+            acquired.lease_ms = acquired.lease_ms.max(left_ms);
             let delivery_count = attempt.min(i16::MAX as u32) as i16;
             match acquired.ranges.last_mut() {
                 Some(last) if (last.last_offset + 1, last.delivery_count) == (offset, delivery_count) => {
@@ -164,7 +167,8 @@ impl Source {
         leases: &mut Leases,
         acks: &Acks,
     ) -> Result<(), Fault> {
-        let (mut ranges, mut is_stale) = (BTreeMap::new(), false);
+        let mut ranges = BTreeMap::new();
+        let mut is_stale = false;
         // Overlapping ranges would repeat the work.
         let mut visits_left = 2 * leases.len();
         for (first, last, types) in acks {
@@ -188,7 +192,8 @@ impl Source {
                     REJECT => (Outcome::Park, 0, "rejected by a share consumer"),
                     _ => return Err(Code::InvalidRequest.into()),
                 };
-                let (first_position, reason) = (self.log.bounds.base + offset.cast_unsigned(), reason.into());
+                let first_position = self.log.bounds.base + offset.cast_unsigned();
+                let reason = reason.into();
                 ranges.insert(
                     *offset,
                     Range {
@@ -219,16 +224,19 @@ impl Source {
 type Noted = Arc<Mutex<(Vec<(u64, u64, u32, u64)>, usize)>>;
 
 fn encoder(log: &LogInfo, (bytes, needs_one): (usize, bool), noted: Noted) -> Encode {
-    let (base, has_append_times) = (log.bounds.base, Configs::of(log).has_append_times());
+    let base = log.bounds.base;
+    let has_append_times = Configs::of(log).has_append_times();
     Box::new(move |received: &Received| {
         let mut all = Vec::from_iter(&received.deliveries);
         all.sort_unstable_by_key(|it| it.position);
-        let (mut size, mut fitting) = (0, 0);
+        let mut size = 0;
+        let mut fitting = 0;
         for one in &all {
             if size + one.message.len() > bytes && !(needs_one && fitting == 0) {
                 break;
             }
-            (size, fitting) = (size + one.message.len(), fitting + 1);
+            size = size + one.message.len();
+            fitting = fitting + 1;
         }
         let mut writer = Writer::new(size, has_append_times);
         all[..fitting].iter().for_each(|it| writer.push(it.position - base, it.published_at_ms, &it.message));

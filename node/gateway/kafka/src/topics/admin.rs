@@ -59,13 +59,15 @@ pub(crate) async fn create_by_default(caller: &Caller, name: &str) -> Result<(),
 }
 
 pub(crate) async fn create_topics(caller: &Caller, request: CreateTopicsRequest) -> CreateTopicsResponse {
-    let (how, widening) = ((request.validate_only, deadline(request.timeout_ms)), &Mutex::default());
+    let how = (request.validate_only, deadline(request.timeout_ms));
+    let widening = &Mutex::default();
     let one = |topic: CreatableTopic| async move {
         let created = create(caller, &topic, how, widening).await.map_err(Fault::of_controller);
         if !request.validate_only && created.as_ref().is_err_and(|fault| REFUSALS.contains(&fault.code)) {
             withheld::refuse(caller, &topic.name).await;
         }
-        let (error_code, error_message) = (created.code(), created.message());
+        let error_code = created.code();
+        let error_message = created.message();
         let result = created.unwrap_or_default().with_name(topic.name).with_error_code(error_code);
         result.with_error_message(error_message)
     };
@@ -81,7 +83,9 @@ async fn create(
     widening: &Mutex<()>,
 ) -> Result<CreatableTopicResult, Fault> {
     caller.spend_on_change(0, &topic.name).await?;
-    let (service, context, name) = (caller.service(), caller.home().await?, topic.name.as_str());
+    let service = caller.service();
+    let context = caller.home().await?;
+    let name = topic.name.as_str();
     if !is_name(name) {
         let rule = format!("a topic name has 1 to {QUEUE_NAME_BYTES_MAX} characters from a-z A-Z 0-9 . _ -");
         return Err(Fault::new(Code::InvalidTopicException, rule));
@@ -145,7 +149,8 @@ async fn widen(caller: &Caller, context: &Context, partitions: u32) -> Result<()
         return Ok(());
     }
     cluster::widen(caller, partitions, BTreeSet::from_iter(&have).len() as u32).await.map_err(|fault| {
-        let (name, count) = (&caller.login.namespace, have.len());
+        let name = &caller.login.namespace;
+        let count = have.len();
         let advice = format!(
             "the namespace has {count} partitions; ask a cluster administrator to run `quorate namespace update \
              {name} --partitions {partitions}`"
@@ -167,7 +172,8 @@ pub(crate) async fn create_partitions(
     caller: &Caller,
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
-    let (mut results, how) = (Vec::new(), (request.validate_only, deadline(request.timeout_ms)));
+    let mut results = Vec::new();
+    let how = (request.validate_only, deadline(request.timeout_ms));
     for topic in request.topics {
         let done = raise(caller, &topic, how).await.map_err(Fault::of_controller);
         results.push(build!(CreatePartitionsTopicResult {
@@ -185,7 +191,9 @@ async fn raise(
     (only_validates, deadline): (bool, Instant),
 ) -> Result<(), Fault> {
     caller.spend_on_change(0, &topic.name).await?;
-    let (service, context, partitions) = (caller.service(), caller.home().await?, count(topic.count)?);
+    let service = caller.service();
+    let context = caller.home().await?;
+    let partitions = count(topic.count)?;
     permit(&context, Permission::Manage, &topic.name)?;
     let before = service.log(&context, &topic.name)?.partitions;
     if partitions <= before {
@@ -209,10 +217,12 @@ pub(crate) async fn delete_topics(caller: &Caller, request: DeleteTopicsRequest)
     let by_name = request.topic_names.into_iter().map(|name| (Some(name), uuid::Uuid::nil()));
     let all = Vec::from_iter(by_name.chain(request.topics.into_iter().map(|it| (it.name, it.topic_id))));
     let ids = Vec::from_iter(all.iter().filter(|(name, _)| name.is_none()).map(|(_, id)| *id));
-    let (known, deadline) = (&names_of(caller, &ids).await, deadline(request.timeout_ms));
+    let known = &names_of(caller, &ids).await;
+    let deadline = deadline(request.timeout_ms);
     let one = |(name, topic_id): (Option<TopicName>, uuid::Uuid)| async move {
         let delete = async {
-            let (service, context) = (caller.service(), caller.home().await?);
+            let service = caller.service();
+            let context = caller.home().await?;
             let named = name.as_ref().map(|name| name.as_str());
             let found =
                 named.or_else(|| known.get(&topic_id).map(String::as_str)).ok_or(Code::UnknownTopicId)?;

@@ -34,7 +34,8 @@ fn entry(
     config_type: i8,
     read_only: bool,
 ) -> DescribeConfigsResourceResult {
-    let (name, value) = (text(name), Some(text(value)));
+    let name = text(name);
+    let value = Some(text(value));
     build!(DescribeConfigsResourceResult {
         name,
         value,
@@ -65,7 +66,8 @@ async fn of_broker(caller: &Caller, context: &Context, id: &str) -> Vec<Describe
     let view = brokers::view(&caller.gateway, caller.login.listener, &[]).await;
     let broker = view.brokers.iter().find(|it| id.parse() == Ok(it.id));
     let listener = broker.map(|it| format!("CLIENT://{}:{}", it.host, it.port)).unwrap_or_default();
-    let (config, topic) = (&caller.gateway.config, Configs::new(settings::TOPIC, &[]));
+    let config = &caller.gateway.config;
+    let topic = Configs::new(settings::TOPIC, &[]);
     let replicas = caller.service().replica_nodes(context.shard()).len();
     let all: [(&str, &dyn ToString); 15] = [
         ("advertised.listeners", &listener),
@@ -88,11 +90,13 @@ async fn of_broker(caller: &Caller, context: &Context, id: &str) -> Vec<Describe
 }
 
 pub(crate) async fn describe(caller: &Caller, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
-    let (home, mut results) = (caller.home().await, Vec::new());
+    let home = caller.home().await;
+    let mut results = Vec::new();
     for one in request.resources {
         let find = async {
             caller.spend(1).await?;
-            let (context, name) = (home.clone()?, one.resource_name.as_str());
+            let context = home.clone()?;
+            let name = one.resource_name.as_str();
             let asked = one.configuration_keys.as_ref().map(Vec::len).filter(|count| *count > 0);
             caller.reserve(asked.unwrap_or(usize::MAX).min(settings::TOPIC.len()) * ITEM_BYTES)?;
             match one.resource_type {
@@ -120,8 +124,9 @@ pub(crate) async fn describe(caller: &Caller, request: DescribeConfigsRequest) -
             }
         };
         let found = find.await.map_err(Fault::of_controller);
-        let (error_code, error_message, mut configs) =
-            (found.code(), found.message(), found.unwrap_or_default());
+        let error_code = found.code();
+        let error_message = found.message();
+        let mut configs = found.unwrap_or_default();
         configs.retain(|it| {
             one.configuration_keys.as_ref().is_none_or(|keys| keys.is_empty() || keys.contains(&it.name))
         });
@@ -132,7 +137,8 @@ pub(crate) async fn describe(caller: &Caller, request: DescribeConfigsRequest) -
                 .iter_mut()
                 .for_each(|it| it.config_source = (it.config_source == settings::source(false)).into());
         }
-        let (resource_type, resource_name) = (one.resource_type, one.resource_name);
+        let resource_type = one.resource_type;
+        let resource_name = one.resource_name;
         results.push(build!(DescribeConfigsResult {
             error_code,
             error_message,
@@ -195,7 +201,8 @@ async fn change(
     let alter = async {
         caller.spend_on_change(kind, name).await?;
         caller.spend(changes.len()).await?;
-        let (service, context) = (caller.service(), caller.home().await?);
+        let service = caller.service();
+        let context = caller.home().await?;
         if kind == GROUP {
             return groups::admin::configure(caller, name, |before| {
                 Ok(Some(changed(settings::GROUP, before)?).filter(|_| !only_validates))
@@ -226,12 +233,13 @@ async fn change(
 fn apply(table: Table, before: &[LogConfig], changes: &[Change<'_>]) -> Result<Vec<LogConfig>, Fault> {
     let mut all = before.to_vec();
     for &(operation, name, value) in changes {
-        let (old, new) =
-            (Configs::new(table, &all).text(name).to_owned(), value.map_or("", |it| it.as_str()));
+        let old = Configs::new(table, &all).text(name).to_owned();
+        let new = value.map_or("", |it| it.as_str());
         let is_list = table.iter().any(|it| it.0 == name && matches!(it.2, Values::SomeOf(_)));
         let items =
             |list| distinct(str::split(list, ',').map(str::trim).filter(|it| !it.is_empty()).collect());
-        let (before, given) = (items(&old), items(new));
+        let before = items(&old);
+        let given = items(new);
         let value = match operation {
             0 | 2 | 3 if value.is_none() => {
                 return Err(Fault::new(Code::InvalidRequest, format!("{name:.100} needs a value")));

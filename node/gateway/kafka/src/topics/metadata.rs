@@ -48,18 +48,20 @@ pub(crate) async fn metadata(caller: &Caller, request: MetadataRequest) -> Metad
     let Ok(context) = caller.anywhere().await.inspect_err(|_| caller.close()) else {
         return MetadataResponse::default();
     };
-    let (mut topics, mut names) = (Vec::new(), None);
+    let mut topics = Vec::new();
+    let mut names = None;
     if let Some(asked) = request.topics.filter(|topics| caller.version > 0 || !topics.is_empty()) {
         let ids = Vec::from_iter(asked.iter().map(|it| it.topic_id).filter(|id| !id.is_nil()));
-        let (known, mut all) = (names_of(caller, &ids).await, BTreeSet::new());
+        let known = names_of(caller, &ids).await;
+        let mut all = BTreeSet::new();
         for one in asked {
             consume_budget().await;
             match known.get(&one.topic_id) {
                 _ if one.topic_id.is_nil() => all.extend(one.name.map(|name| name.to_string())),
                 Some(name) => all.extend([name.clone()]),
                 None => {
-                    let (error_code, name) =
-                        (Code::UnknownTopicId.code(), (caller.version < 12).then(Default::default));
+                    let error_code = Code::UnknownTopicId.code();
+                    let name = (caller.version < 12).then(Default::default);
                     topics.push(build!(MetadataResponseTopic { error_code, name, topic_id: one.topic_id }));
                 }
             }
@@ -96,7 +98,8 @@ pub(crate) async fn metadata(caller: &Caller, request: MetadataRequest) -> Metad
     let listed = |it: &brokers::Broker| {
         build!(MetadataResponseBroker { node_id: it.id.into(), host: text(&it.host), port: it.port })
     };
-    let (brokers, controller_id) = (view.brokers.iter().map(listed).collect(), controller(caller, &view));
+    let brokers = view.brokers.iter().map(listed).collect();
+    let controller_id = controller(caller, &view);
     let cluster_authorized_operations = on_cluster(&context, request.include_cluster_authorized_operations);
     build!(MetadataResponse {
         brokers,
@@ -122,7 +125,8 @@ async fn look_up(
     let Some(names) = names else {
         return by_name(find(caller, None).await.0).filter(|it| is_visible(&it.0)).collect();
     };
-    let (mut found, mut wanted) = (BTreeMap::new(), Vec::new());
+    let mut found = BTreeMap::new();
+    let mut wanted = Vec::new();
     for name in names {
         consume_budget().await;
         match (is_name(&name), is_visible(&name)) {
@@ -162,8 +166,8 @@ fn partition(caller: &Caller, view: &View, partition_index: i32, shard: u32) -> 
     let replica_nodes =
         Vec::from_iter(caller.service().replica_nodes(shard).into_iter().map(|it| BrokerId(broker_id(it))));
     let is_up = |id: &BrokerId| view.brokers.iter().any(|broker| broker.id == id.0 && broker.is_up);
-    let ((isr_nodes, offline_replicas), leader) =
-        (replica_nodes.iter().copied().partition(is_up), view.leader(shard));
+    let (isr_nodes, offline_replicas) = replica_nodes.iter().copied().partition(is_up);
+    let leader = view.leader(shard);
     build!(MetadataResponsePartition {
         error_code: leader.map_or(Code::LeaderNotAvailable.code(), |_| 0),
         partition_index,
@@ -190,7 +194,8 @@ pub(crate) async fn describe_cluster(
     let listed = |it: &brokers::Broker| {
         build!(DescribeClusterBroker { broker_id: it.id.into(), host: text(&it.host), port: it.port })
     };
-    let (brokers, controller_id) = (view.brokers.iter().map(listed).collect(), controller(caller, &view));
+    let brokers = view.brokers.iter().map(listed).collect();
+    let controller_id = controller(caller, &view);
     build!(DescribeClusterResponse {
         cluster_id: cluster_id(caller),
         controller_id,

@@ -65,7 +65,8 @@ pub(crate) async fn list(
 
 /// On any node: the same, and whether that is current. The caller may not see each of them.
 pub(crate) async fn find(caller: &Caller, names: Option<Vec<String>>) -> (Vec<Topic>, bool) {
-    let (listed, namespace) = (cluster::list(caller, names.clone()).await, &caller.login.namespace);
+    let listed = cluster::list(caller, names.clone()).await;
+    let namespace = &caller.login.namespace;
     let mut known = caller.gateway.topics.0.lock();
     let keys = match &names {
         Some(names) => Vec::from_iter(names.iter().map(|name| (namespace.clone(), hash(name)))),

@@ -46,7 +46,8 @@ pub(crate) async fn describe(
             if own.exists() { Ok(own.state) } else { Err(Code::TransactionalIdNotFound.into()) }
         };
         let found = find.await.map_err(Fault::of_coordinator);
-        let (error_code, state) = (found.code(), found.unwrap_or_default());
+        let error_code = found.code();
+        let state = found.unwrap_or_default();
         let listed = |all: &[Partition]| {
             build!(TopicData {
                 topic: topic_name(&all[0].topic),
@@ -72,7 +73,8 @@ pub(crate) async fn describe(
 }
 
 pub(crate) async fn list(caller: &Caller, request: ListTransactionsRequest) -> ListTransactionsResponse {
-    let (service, mut transaction_states) = (caller.service(), Vec::new());
+    let service = caller.service();
+    let mut transaction_states = Vec::new();
     // Clients ask every node, and join the answers.
     if service.other_leader(caller.home_shard()).await.is_some() {
         return ListTransactionsResponse::default();
@@ -82,10 +84,8 @@ pub(crate) async fn list(caller: &Caller, request: ListTransactionsRequest) -> L
         let states = BTreeSet::from_iter(request.state_filters.iter().map(|it| it.as_str()));
         let producers = BTreeSet::from_iter(request.producer_id_filters.iter().map(|it| it.0));
         ledger::states(service, &context, &ledger::prefix(KIND), |_, state: State| {
-            let (phase, age_ms) = (
-                format!("{:?}", state.phase()),
-                service.time_ms(&context).saturating_sub(state.started_at_ms),
-            );
+            let phase = format!("{:?}", state.phase());
+            let age_ms = service.time_ms(&context).saturating_sub(state.started_at_ms);
             let is_wanted = (states.is_empty() || states.contains(&*phase))
                 && (producers.is_empty() || producers.contains(&state.producer))
                 && age_ms.cast_signed() > request.duration_filter;
@@ -117,7 +117,8 @@ pub(crate) async fn describe_producers(
     caller: &Caller,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
-    let (mut led, mut topics) = (caller.partitions(true), Vec::new());
+    let mut led = caller.partitions(true);
+    let mut topics = Vec::new();
     let admitted = caller.anywhere().await;
     let listed = |it: AppenderInfo| {
         build!(ProducerState {
@@ -144,7 +145,8 @@ pub(crate) async fn describe_producers(
                 caller.reserve(all.len() * ITEM_BYTES).map(|()| all)
             };
             let found = find.await;
-            let (error_code, error_message) = (found.code(), found.message());
+            let error_code = found.code();
+            let error_message = found.message();
             let active_producers = found.unwrap_or_default().into_iter().map(listed).collect();
             partitions.push(build!(PartitionResponse {
                 partition_index,
@@ -160,7 +162,8 @@ pub(crate) async fn describe_producers(
 
 /// Unlike Kafka, it aborts the whole transaction. Whoever may manage one of its topics may do this.
 pub(crate) async fn abort(caller: &Caller, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
-    let (mut led, mut markers) = (caller.partitions(true), Vec::new());
+    let mut led = caller.partitions(true);
+    let mut markers = Vec::new();
     for marker in request.markers {
         let mut topics = Vec::new();
         for topic in marker.topics {

@@ -55,7 +55,8 @@ pub(crate) async fn keep_deadlines(gateway: Arc<Shared>) {
 
 /// Finds the unfinished transactions of a shard that this node has come to lead.
 async fn search(gateway: &Shared, shard: u32) -> Result<(), Fault> {
-    let (service, prefix) = (&gateway.service, ledger::prefix(KIND));
+    let service = &gateway.service;
+    let prefix = ledger::prefix(KIND);
     for namespace in service.ledger_namespaces(shard, &prefix).await? {
         ledger::states(service, &service.admit_node(namespace.clone())?, &prefix, |_, state: State| {
             if state.due_ms(state.data_loss_epoch).is_some() {

@@ -165,10 +165,8 @@ impl Transaction {
 
     async fn save(&mut self) -> Result<(), Fault> {
         self.state.data_loss_epoch = self.data_loss_epoch;
-        let (due_ms, key) = (
-            self.state.due_ms(self.data_loss_epoch),
-            (self.context.namespace().to_owned(), self.state.id.clone()),
-        );
+        let due_ms = self.state.due_ms(self.data_loss_epoch);
+        let key = (self.context.namespace().to_owned(), self.state.id.clone());
         // Before the write, whose outcome may stay unknown.
         due_ms.inspect(|due_ms| self.gateway.deadlines.add(key, due_ms.saturating_sub(self.now_ms())));
         let quota_use = match self.state.phase() {
@@ -219,7 +217,8 @@ impl Transaction {
         };
         let offsets = async {
             for group in &self.state.groups {
-                let (whose, commits) = ((group.as_str(), self.state.producer), marker == Marker::Commit);
+                let whose = (group.as_str(), self.state.producer);
+                let commits = marker == Marker::Commit;
                 groups::offsets::resolve(
                     &self.gateway.service,
                     &self.context,
@@ -234,7 +233,9 @@ impl Transaction {
         let (marked, resolved) =
             futures::future::join(self.mark(&self.state.partitions, marker), offsets).await;
         marked.and(resolved)?;
-        (self.state.phase, self.state.partitions, self.state.groups) = (phase.into(), Vec::new(), Vec::new());
+        self.state.phase = phase.into();
+        self.state.partitions = Vec::new();
+        self.state.groups = Vec::new();
         self.save().await
     }
 }

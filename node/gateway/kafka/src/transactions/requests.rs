@@ -68,12 +68,13 @@ impl Transaction {
 
     /// Opens a transaction unless one is open, and adds to it.
     async fn add(&mut self, partitions: &[Partition], group: Option<&str>) -> Result<(), Fault> {
-        let (now_ms, before) =
-            (self.now_ms(), (self.state.phase(), self.state.partitions.len(), self.state.groups.len()));
+        let now_ms = self.now_ms();
+        let before = (self.state.phase(), self.state.partitions.len(), self.state.groups.len());
         let state = &mut self.state;
         if state.phase() != Phase::Ongoing {
             // By the clock, so that it also grows across a restore.
-            (state.serial, state.started_at_ms) = ((state.serial + 1).max(now_ms * 1000), now_ms);
+            state.serial = (state.serial + 1).max(now_ms * 1000);
+            state.started_at_ms = now_ms;
             state.set_phase(Phase::Ongoing);
             state.recoveries.clear();
         }
@@ -131,7 +132,8 @@ pub(crate) async fn init_producer_id(
             allocate.await.map_err(retried)
         }
     };
-    let (error_code, (producer, epoch)) = (done.code(), done.unwrap_or((-1, -1)));
+    let error_code = done.code();
+    let (producer, epoch) = done.unwrap_or((-1, -1));
     build!(InitProducerIdResponse { error_code, producer_id: producer.into(), producer_epoch: epoch as i16 })
 }
 
@@ -162,8 +164,9 @@ async fn init(caller: &Caller, id: &str, request: &InitProducerIdRequest) -> Res
     }
     // The last epoch is kept for fencing.
     if !own.exists() || own.state.epoch >= i32::from(i16::MAX) - 1 {
-        (own.state.producer, own.state.epoch, own.state.former_epoch) =
-            (new_producer(caller, &own.context).await?, 0, None);
+        own.state.producer = new_producer(caller, &own.context).await?;
+        own.state.epoch = 0;
+        own.state.former_epoch = None;
         own.state.set_phase(Phase::Empty);
         own.save().await?;
     }
@@ -174,7 +177,8 @@ pub(crate) async fn add_partitions(
     caller: &Caller,
     request: AddPartitionsToTxnRequest,
 ) -> AddPartitionsToTxnResponse {
-    let (topics, mut codes) = (&request.v3_and_below_topics, Vec::new());
+    let topics = &request.v3_and_below_topics;
+    let mut codes = Vec::new();
     let add = async {
         let mut own = load(caller, &request.v3_and_below_transactional_id).await?;
         own.check(request.v3_and_below_producer_id, request.v3_and_below_producer_epoch)?;
@@ -196,7 +200,8 @@ pub(crate) async fn add_partitions(
         own.add(&Vec::from_iter(partitions), None).await
     };
     let for_all = add.await.map_err(told(caller, 2)).code();
-    let (mut codes, mut results) = (codes.into_iter(), Vec::new());
+    let mut codes = codes.into_iter();
+    let mut results = Vec::new();
     for topic in topics {
         let each = topic.partitions.iter().map(|index| {
             let partition_error_code = codes.next().filter(|code| *code != 0).unwrap_or(for_all);
@@ -241,7 +246,8 @@ async fn store_offsets(
     request: &TxnOffsetCommitRequest,
     serial: &mut Option<u64>,
 ) -> Result<Vec<i16>, Fault> {
-    let (own, group) = (load(caller, &request.transactional_id).await?, request.group_id.as_str());
+    let own = load(caller, &request.transactional_id).await?;
+    let group = request.group_id.as_str();
     stalls::cancel(caller, &request.transactional_id);
     own.check(request.producer_id, request.producer_epoch)?;
     let is_open =
@@ -262,8 +268,8 @@ async fn store_offsets(
             )
         }));
     }
-    let (generation, instance) =
-        (request.generation_id_or_member_epoch, request.group_instance_id.as_deref());
+    let generation = request.generation_id_or_member_epoch;
+    let instance = request.group_instance_id.as_deref();
     let by = Committer { generation, member: &request.member_id, instance, is_transactional: true };
     offsets::store(caller, (group, by), all, Some((own.state.producer, own.place.unchanged()))).await
 }
@@ -281,8 +287,8 @@ pub(crate) async fn commit_offsets(
     let retried = |it: Fault| {
         if it.code == Code::ConcurrentTransactions { Code::CoordinatorLoadInProgress.into() } else { it }
     };
-    let (mut next, mut topics) =
-        (offsets::codes(stored.map_err(told(caller, i16::MAX)).map_err(retried)), Vec::new());
+    let mut next = offsets::codes(stored.map_err(told(caller, i16::MAX)).map_err(retried));
+    let mut topics = Vec::new();
     for topic in &request.topics {
         let each = topic.partitions.iter().map(|it| {
             build!(TxnOffsetCommitResponsePartition {

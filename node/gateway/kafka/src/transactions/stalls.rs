@@ -29,7 +29,8 @@ pub(crate) struct Announcement {
 }
 
 pub(super) fn announce(caller: &Caller, id: &str) {
-    let (gateway, key) = (Arc::clone(&caller.gateway), (caller.login.namespace.clone(), id.to_owned()));
+    let gateway = Arc::clone(&caller.gateway);
+    let key = (caller.login.namespace.clone(), id.to_owned());
     let deadline = Instant::now() + ANNOUNCED_OFFSETS_WAIT;
     gateway.announced.0.lock().insert(key.clone(), deadline);
     *caller.announcement.lock() = Some(Announcement { gateway, key, deadline });

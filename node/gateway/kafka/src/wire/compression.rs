@@ -58,7 +58,8 @@ fn snappy(bytes: &[u8], bytes_max: usize, out: &mut Vec<u8>) -> io::Result<usize
     while !rest.0.is_empty() {
         let length = if framed.is_some() { rest.i32().map(|it| it as usize) } else { Some(rest.0.len()) };
         let block = length.and_then(|length| rest.take(length)).ok_or(io::ErrorKind::UnexpectedEof)?;
-        let (at, more) = (out.len(), snap::raw::decompress_len(block)?);
+        let at = out.len();
+        let more = snap::raw::decompress_len(block)?;
         if at + more > bytes_max {
             return Ok(at + more);
         }

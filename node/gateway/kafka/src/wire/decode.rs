@@ -55,9 +55,11 @@ pub fn batch(bytes: &[u8], keeps_times: bool, budget: &mut usize) -> Result<Batc
     let records = records?;
     let mut batch = Batch { times: (i64::MAX, i64::MIN), ..Batch::default() };
     // The timestamps take more space here, since they are not relative.
-    let (mut rest, mut out) = (Reader(&records), Vec::with_capacity(records.len() + 8 * head.count));
+    let mut rest = Reader(&records);
+    let mut out = Vec::with_capacity(records.len() + 8 * head.count);
     for nth in 0..head.count {
-        let (before, record) = (out.len(), rest.record_bytes().flatten());
+        let before = out.len();
+        let record = rest.record_bytes().flatten();
         let converted =
             record.and_then(|it| convert(Reader(it), (&head, nth), keeps_times, &mut batch, &mut out));
         converted.ok_or_else(|| invalid(format!("record {nth} is malformed")))??;
@@ -72,7 +74,8 @@ pub fn batch(bytes: &[u8], keeps_times: bool, budget: &mut usize) -> Result<Batc
     if !rest.0.is_empty() {
         return Err(invalid("the batch has more records than it announces"));
     }
-    (batch.append.messages, batch.append.sequence) = (out.into(), head.sequence);
+    batch.append.messages = out.into();
+    batch.append.sequence = head.sequence;
     batch.append.lacks_keys = !batch.keyless.is_empty();
     batch.append.time_ms = keeps_times.then_some(batch.times.1.max(0).cast_unsigned());
     Ok(batch)
@@ -81,7 +84,9 @@ pub fn batch(bytes: &[u8], keeps_times: bool, budget: &mut usize) -> Result<Batc
 /// The producer and sequence number that a batch claims, before it is validated.
 pub(crate) fn sequence(bytes: &[u8]) -> Option<Sequence> {
     let mut from = Reader(bytes.get(PRODUCER_AT..)?);
-    let (producer, epoch, first) = (from.i64()?.try_into().ok()?, from.i16()? as u32, from.i32()? as u32);
+    let producer = from.i64()?.try_into().ok()?;
+    let epoch = from.i16()? as u32;
+    let first = from.i32()? as u32;
     Some(Sequence { producer, epoch, first, ..Sequence::default() })
 }
 
@@ -94,13 +99,22 @@ pub(crate) fn claims(bytes: &[u8]) -> (bool, bool) {
 
 fn head(bytes: &[u8]) -> Option<Result<Head, Fault>> {
     let mut from = Reader(bytes);
-    let (_, length, _, [magic]) = (from.i64()?, from.i32()?, from.i32()?, from.array()?);
+    let _base_offset = from.i64()?;
+    let length = from.i32()?;
+    let _leader_epoch = from.i32()?;
+    let [magic] = from.array()?;
     if magic != 2 {
         return Some(Err(Fault::new(Code::UnsupportedForMessageFormat, "only record format 2 is supported")));
     }
-    let (crc, attributes) = (from.i32()?.cast_unsigned(), from.i16()?.cast_unsigned());
-    let (last_delta, time_ms, _) = (from.i32()?, from.i64()?, from.i64()?);
-    let (producer, epoch, first, count) = (from.i64()?, from.i16()?, from.i32()?, from.i32()?);
+    let crc = from.i32()?.cast_unsigned();
+    let attributes = from.i16()?.cast_unsigned();
+    let last_delta = from.i32()?;
+    let time_ms = from.i64()?;
+    let _max_time_ms = from.i64()?;
+    let producer = from.i64()?;
+    let epoch = from.i16()?;
+    let first = from.i32()?;
+    let count = from.i32()?;
     let is_transactional = attributes & TRANSACTIONAL != 0;
     Some(if i64::from(length) + 12 != bytes.len() as i64 {
         Err(invalid("a partition takes exactly one record batch per request"))
@@ -115,7 +129,8 @@ fn head(bytes: &[u8]) -> Option<Result<Head, Fault>> {
     } else if if producer < 0 { is_transactional } else { epoch < 0 || first < 0 } {
         Err(invalid("the producer id, epoch or sequence number is negative"))
     } else {
-        let (epoch, first) = (epoch as u32, first as u32);
+        let epoch = epoch as u32;
+        let first = first as u32;
         let sequence =
             |producer| Sequence { producer, epoch, first, is_transactional, ..Sequence::default() };
         Ok(Head {
@@ -134,9 +149,12 @@ fn convert(
     batch: &mut Batch,
     out: &mut Vec<u8>,
 ) -> Option<Result<(), Fault>> {
-    let (_attributes, time_ms) = (record.take(1)?, head.time_ms.wrapping_add(record.zigzag()?));
+    let _attributes = record.take(1)?;
+    let time_ms = head.time_ms.wrapping_add(record.zigzag()?);
     (record.zigzag()? == nth as i64).then_some(())?;
-    let (key, body, headers) = (record.record_bytes()?, record.record_bytes()?, record.zigzag()?);
+    let key = record.record_bytes()?;
+    let body = record.record_bytes()?;
+    let headers = record.zigzag()?;
     if key.is_some_and(|key| key.len() > KEY_BYTES_MAX) || usize::try_from(headers).ok()? > HEADERS_MAX {
         return Some(Err(invalid(format!(
             "a record has at most {KEY_BYTES_MAX} bytes of key and {HEADERS_MAX} headers"
@@ -149,7 +167,8 @@ fn convert(
         key => put_bytes(out, KEY, key.unwrap_or_default()),
     }
     for at in 0..headers {
-        let (name, value) = (str::from_utf8(record.record_bytes()??).ok()?, record.record_bytes()?);
+        let name = str::from_utf8(record.record_bytes()??).ok()?;
+        let value = record.record_bytes()?;
         batch.has_amqp_properties |= name == AMQP_PROPERTIES_HEADER;
         let size = |it: &[u8]| if it.is_empty() { 0 } else { 1 + varint_len(it.len() as u64) + it.len() };
         put_number(out, HEADER, (size(name.as_bytes()) + size(value.unwrap_or_default())) as u64);

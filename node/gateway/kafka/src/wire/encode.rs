@@ -25,7 +25,8 @@ pub struct Record<'a> {
 impl<'a> Record<'a> {
     /// Reads an encoded message. The node has admitted it, so it is well formed.
     pub fn of(message: &'a [u8]) -> Self {
-        let (mut record, mut rest) = (Self { value: Some(&[]), ..Self::default() }, Reader(message));
+        let mut record = Self { value: Some(&[]), ..Self::default() };
+        let mut rest = Reader(message);
         while !rest.0.is_empty() && record.read_field(&mut rest).is_some() {}
         record
     }
@@ -35,7 +36,9 @@ impl<'a> Record<'a> {
             KEY => self.key = Some(from.delimited()?).filter(|key| !key.is_empty()),
             BODY => self.value = Some(from.delimited()?),
             HEADER => {
-                let (mut fields, mut name, mut value) = (Reader(from.delimited()?), &[][..], &[][..]);
+                let mut fields = Reader(from.delimited()?);
+                let mut name = &[][..];
+                let mut value = &[][..];
                 while let Some(field) = fields.varint() {
                     match field {
                         HEADER_NAME => name = fields.delimited()?,
@@ -130,8 +133,11 @@ impl Writer {
             out.put_bytes(0, HEADER_BYTES);
             Open { at: out.len() - HEADER_BYTES, offset, time_ms, latest_ms: time_ms, count: 0, attributes }
         });
-        (open.count, open.latest_ms, self.next) = (open.count + 1, open.latest_ms.max(time_ms), offset + 1);
-        let (time, delta) = (zigzag(time_ms.wrapping_sub(open.time_ms)), (offset - open.offset) << 1);
+        open.count = open.count + 1;
+        open.latest_ms = open.latest_ms.max(time_ms);
+        self.next = offset + 1;
+        let time = zigzag(time_ms.wrapping_sub(open.time_ms));
+        let delta = (offset - open.offset) << 1;
         let size = |it: Option<&[u8]>| it.map_or(1, |it| varint_len((it.len() as u64) << 1) + it.len());
         let count = (record.headers.len() as u64) << 1;
         let headers: usize = record.headers.iter().map(|(name, value)| size(Some(name)) + size(*value)).sum();
@@ -152,7 +158,8 @@ impl Writer {
     fn close(&mut self) {
         let Some(open) = self.open.take() else { return };
         let batch = &mut self.out[open.at..];
-        let (length, is_marker) = (batch.len() as i32 - 12, open.attributes & CONTROL != 0);
+        let length = batch.len() as i32 - 12;
+        let is_marker = open.attributes & CONTROL != 0;
         let mut head = &mut batch[..HEADER_BYTES];
         head.put_u64(open.offset);
         head.put_i32(length);

@@ -46,13 +46,15 @@ impl<'a> Fields<'a> {
 
 /// The request, without its header. `None` if it is malformed or has too many partitions.
 pub fn request(body: &[u8], version: i16) -> Option<Request<'_>> {
-    let (mut from, mut left) =
-        (Fields { rest: Reader(body), is_flexible: version >= 9 }, 2 * REQUEST_PARTITIONS_MAX);
+    let mut from = Fields { rest: Reader(body), is_flexible: version >= 9 };
+    let mut left = 2 * REQUEST_PARTITIONS_MAX;
     let transactional_id = if version < 3 { "" } else { str::from_utf8(from.bytes(true)?).ok()? };
-    let (acks, _timeout_ms) = (from.rest.i16()?, from.rest.i32()?);
+    let acks = from.rest.i16()?;
+    let _timeout_ms = from.rest.i32()?;
     let mut topics = Vec::new();
     for _ in 0..from.length(false)? {
-        let (name, mut partitions) = (str::from_utf8(from.bytes(true)?).ok()?, Vec::new());
+        let name = str::from_utf8(from.bytes(true)?).ok()?;
+        let mut partitions = Vec::new();
         for _ in 0..from.length(false)? {
             partitions.push((from.rest.i32()?, from.bytes(false)?));
             from.skip_tags()?;

@@ -117,7 +117,8 @@ proptest! {
 fn decompression_bomb_is_rejected_as_too_large() {
     let batch = batch_of(&[Vec::new()]);
     for (codec, bomb) in compressed(&vec![0; 100_000]) {
-        let (bomb, mut budget) = (with_records(&batch, codec, &bomb), 99_999);
+        let bomb = with_records(&batch, codec, &bomb);
+        let mut budget = 99_999;
         let refused = decode::batch(&bomb, true, &mut budget).expect_err("it is too large");
         assert_eq!((refused.code, budget), (Code::MessageTooLarge, 0));
     }

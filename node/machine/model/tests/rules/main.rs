@@ -55,7 +55,8 @@ impl World {
 
     fn with(settings: Settings, queue: QueueSettings) -> Self {
         let mut world = World { naive: Naive::default(), now_ms: 10_000 };
-        let (namespace, name) = (String::new(), "q".into());
+        let namespace = String::new();
+        let name = "q".into();
         world.done(Op::CreateQueue(CreateQueue {
             namespace,
             name,

@@ -10,7 +10,8 @@ fn key(per_key_inflight: u32) -> Settings {
 fn only_one_message_per_key_is_leased_at_a_time() {
     let mut world = World::new(key(1));
     world.publish(&keyed("aabb-a"));
-    let (one, two) = (world.attach("", 1, 9), world.attach("", 2, 9));
+    let one = world.attach("", 1, 9);
+    let two = world.attach("", 2, 9);
     // The first consumer came when it was alone; what each key has next waits for its holder to settle.
     assert_eq!(world.states("default"), "1r1r1r");
     world.settle_one(one, To::Ack, 1);
@@ -40,7 +41,9 @@ fn consumer_receives_messages_with_the_same_key_up_to_the_per_key_in_flight_limi
 fn messages_for_keys_a_consumer_already_holds_are_delivered_before_other_keys() {
     let mut world = World::new(key(3));
     let pause = |paused| {
-        let (namespace, queue, name) = (String::new(), "q".into(), String::new());
+        let namespace = String::new();
+        let queue = "q".into();
+        let name = String::new();
         Op::Pause(quorate_machine::command::Pause { namespace, queue, name, paused })
     };
     let holders = [world.attach("", 1, 1), world.attach("", 2, 1)];

@@ -164,7 +164,8 @@ fn timers_due_at_the_same_time_fire_in_namespace_then_queue_order() {
     }));
     let delayed = [Message { delay_ms: 50, ..Message::default() }];
     for namespace in ["shop", ""].map(String::from) {
-        let (name, settings) = ("q".to_owned(), settings(Order::Total));
+        let name = "q".to_owned();
+        let settings = settings(Order::Total);
         let created = CreateQueue {
             namespace: namespace.clone(),
             name: name.clone(),

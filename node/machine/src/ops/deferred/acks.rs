@@ -47,7 +47,8 @@ pub(super) fn check<S: Store>(
     {
         return Ok(None);
     }
-    let (mut first, mut holder) = (range.first, None);
+    let mut first = range.first;
+    let mut holder = None;
     while first < range.end {
         let Some(run) = run_at(tx, sub, first)? else { return Ok(None) };
         let end = run.end().min(range.end);

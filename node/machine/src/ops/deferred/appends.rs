@@ -68,7 +68,8 @@ pub(in crate::ops) fn admits<S: Store>(
     if tx.version < BATCHED {
         return Ok(false);
     }
-    let (mut rows, mut bytes) = (tx.deferred.appends.rows, tx.deferred.appends.bytes + more_bytes);
+    let mut rows = tx.deferred.appends.rows;
+    let mut bytes = tx.deferred.appends.bytes + more_bytes;
     for (queue, messages) in publishes {
         if messages.attributes & !KEYED != 0 || messages.lengths.is_empty() {
             return Ok(false);
@@ -94,7 +95,8 @@ fn target<'t, S: Store>(tx: &'t mut Tx<'_, S>, id: QueueId) -> Result<Option<&'t
 
 fn look_at<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<Option<Target>, StoreError> {
     let row = tx.queue(queue)?;
-    let (settings, subs) = (row.settings, row.subs.len());
+    let settings = row.settings;
+    let subs = row.subs.len();
     let is_limited = settings.max_length != 0 || settings.max_bytes != 0 || settings.retain.has_bounds();
     if is_limited || row.pending > 0 || settings.trace_bytes > 0 || !(1..=SUBS_MAX).contains(&subs) {
         return Ok(None);
@@ -119,7 +121,8 @@ pub(in crate::ops) fn push<S: Store>(
 ) -> Result<Vec<PositionRun>, StoreError> {
     let Messages { lengths, bytes, attributes, .. } = messages;
     let target = target(tx, queue)?.ok_or_else(|| StoreError(format!("{queue:?} cannot defer a publish")))?;
-    let (first, rows) = (target.next_position, target.rows(messages));
+    let first = target.next_position;
+    let rows = target.rows(messages);
     target.next_position += lengths.len() as u64;
     let end = target.next_position;
     let has_room = |last: &&mut Pending| {
@@ -135,7 +138,8 @@ pub(in crate::ops) fn push<S: Store>(
         last.bytes += bytes.len();
         tx.did(Kind::Joined, SubId { queue, sub: 0 }, first, end);
     } else {
-        let (lengths, parts) = (lengths.to_vec(), vec![bytes.clone()]);
+        let lengths = lengths.to_vec();
+        let parts = vec![bytes.clone()];
         target.chunks.push(Pending { attributes, lengths, parts, bytes: bytes.len() });
     }
     tx.deferred.appends.rows += rows;

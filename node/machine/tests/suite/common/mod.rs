@@ -103,7 +103,9 @@ pub fn untimed(_: &MemoryStore, _: &Bytes, _: u64) -> Duration {
 impl World {
     /// Another that goes on from the same state.
     pub fn again(&self) -> Self {
-        let (store, clock_ms, unchecked) = (self.store.clone(), self.clock_ms, self.unchecked);
+        let store = self.store.clone();
+        let clock_ms = self.clock_ms;
+        let unchecked = self.unchecked;
         Self { store, clock_ms, unchecked, ..Self::default() }
     }
 
@@ -204,7 +206,8 @@ impl World {
 
     /// Opens or resumes a producer session for one of many holders.
     pub fn open_as(&mut self, name: &str, by: u8, resume: u64) -> Outcome {
-        let (namespace, session) = (String::new(), name.into());
+        let namespace = String::new();
+        let session = name.into();
         self.one(Op::OpenProducer(OpenProducer {
             namespace,
             session,
@@ -238,7 +241,8 @@ impl World {
     }
 
     pub fn credit(&mut self, session: &Attached, credit: u32) -> Outcome {
-        let (consumer, generation) = (session.consumer, session.generation);
+        let consumer = session.consumer;
+        let generation = session.generation;
         self.one(Op::Credit(Credit { consumer, generation, credit, away: 0 }))
     }
 

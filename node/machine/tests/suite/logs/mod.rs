@@ -46,17 +46,21 @@ fn update(settings: LogSettings) -> UpdateLog {
 
 fn append(records: &[Record], sequence: Option<Sequence>) -> Append {
     let encode = |(key, value): &Record| {
-        let (key, body) = (key.clone().into(), value.clone().unwrap_or_default().into());
+        let key = key.clone().into();
+        let body = value.clone().unwrap_or_default().into();
         let fields = RecordFields { has_null_body: value.is_none(), ..RecordFields::default() };
         [Message { key, body, ..Message::default() }.encode_to_vec(), fields.encode_to_vec()].concat()
     };
     let (lengths, messages) = Publish::pack(&Vec::from_iter(records.iter().map(encode)));
-    let (namespace, queue) = (PARTITION.into(), LOG.into());
+    let namespace = PARTITION.into();
+    let queue = LOG.into();
     Append { namespace, queue, lengths, messages, has_keys: true, sequence, ..Append::default() }
 }
 
 fn mark(producer: u64, epoch: u32, serial: u64, marker: Marker) -> Mark {
-    let (namespace, queue, marker) = (PARTITION.into(), LOG.into(), marker.into());
+    let namespace = PARTITION.into();
+    let queue = LOG.into();
+    let marker = marker.into();
     Mark { namespace, queue, producer, epoch, serial, marker, owner: 0 }
 }
 
@@ -69,7 +73,8 @@ fn subscribe(name: &str) -> CreateSub {
 }
 
 fn decode(encoded: Bytes) -> Record {
-    let (message, fields) = (Message::decode(encoded.clone()).expect("a message"), RecordFields::of(encoded));
+    let message = Message::decode(encoded.clone()).expect("a message");
+    let fields = RecordFields::of(encoded);
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (text(&message.key), (!fields.has_null_body).then(|| text(&message.body)))
 }
@@ -106,7 +111,8 @@ impl World {
 
     /// Reads the whole log in small parts.
     fn records(&self, is_committed: bool) -> Vec<(u64, Record)> {
-        let (mut found, mut offset) = (Vec::new(), self.bounds().start);
+        let mut found = Vec::new();
+        let mut offset = self.bounds().start;
         loop {
             let wanted = Wanted { offset, bytes_max: 30, needs_one: true, is_committed, from_time_ms: 0 };
             let part = read::records(&self.store, PARTITION, LOG, wanted).expect("it is in range");

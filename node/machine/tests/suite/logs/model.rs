@@ -65,7 +65,8 @@ enum Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let (producer, flag) = (|| 0..3u64, any::<bool>);
+    let producer = || 0..3u64;
+    let flag = any::<bool>;
     let records = collection::vec((0..5u8, prop::bool::weighted(0.8)), 1..6);
     prop_oneof![
         10 => (prop::option::weighted(0.8, producer()), records).prop_map(|(by, all)| Step::Append(by, all)),
@@ -126,7 +127,8 @@ impl Model {
     fn refuse(&mut self, world: &mut World, step: &Step) {
         let (Step::Repeat(by, _) | Step::SkipSequence(by) | Step::Stray(by, _)) = *step else { return };
         let Some(own) = self.producers.get(&by).filter(|it| !it.sent.is_empty()) else { return };
-        let (next, one) = (own.sequence(by), [("0".to_owned(), None)]);
+        let next = own.sequence(by);
+        let one = [("0".to_owned(), None)];
         let mut send = |sequence| world.append(&one, Some(sequence));
         match *step {
             Step::SkipSequence(_) => {
@@ -188,7 +190,8 @@ impl Model {
                 }
             }
             Step::Compact(compacts) => {
-                (self.is_compacted, self.was_compacted) = (compacts, self.was_compacted || compacts);
+                self.is_compacted = compacts;
+                self.was_compacted = self.was_compacted || compacts;
                 world.ok(update(if compacts { compacted() } else { LogSettings::default() }));
             }
             Step::Subscribe if self.subscribed.take().is_some() => {
@@ -207,7 +210,9 @@ impl Model {
     }
 
     fn compare(&self, world: &World) {
-        let (bounds, committed, read) = (world.bounds(), self.committed(self.start), world.records(true));
+        let bounds = world.bounds();
+        let committed = self.committed(self.start);
+        let read = world.records(true);
         assert_eq!(
             [bounds.start, bounds.stable, bounds.end],
             [self.start, self.stable(), self.log.len() as u64]
@@ -288,7 +293,8 @@ proptest! {
 
     #[test]
     fn log_queue_matches_the_model(is_compacted: bool, steps in collection::vec(step(), 1..60)) {
-        let (world, mut model) = (&mut World::with_log(LogSettings::default()), Model::default());
+        let world = &mut World::with_log(LogSettings::default());
+        let mut model = Model::default();
         model.step(world, &Step::Compact(is_compacted));
         steps.iter().for_each(|step| model.step(world, step));
         model.finish(world);

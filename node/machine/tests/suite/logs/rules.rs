@@ -86,8 +86,8 @@ fn offset_of_a_caught_up_consumer_stays_in_range_before_a_gap() {
 #[test]
 fn producer_sequence_number_wraps_around_and_idle_producer_state_expires() {
     let mut world = World::with_log(LogSettings::default());
-    let (two, at) =
-        ([record("a", "1"), record("a", "2")], |first| Some(Sequence { first, ..Sequence::default() }));
+    let two = [record("a", "1"), record("a", "2")];
+    let at = |first| Some(Sequence { first, ..Sequence::default() });
     assert_eq!(offset(world.append(&two, at(i32::MAX as u32))), 0);
     assert_eq!(world.append(&two, at(0)), Appended::OutOfOrder);
     assert_eq!(offset(world.append(&two, at(1))), 2);

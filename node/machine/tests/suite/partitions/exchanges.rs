@@ -80,7 +80,8 @@ fn message_routed_to_a_queue_without_priorities_loses_its_priority() {
 
 #[test]
 fn cross_partition_fan_out_is_accepted_up_to_its_limit_and_rejected_above() {
-    let (cluster, message) = (&mut Cluster::new(), [direct("all", &"a".repeat(1 << 20))]);
+    let cluster = &mut Cluster::new();
+    let message = [direct("all", &"a".repeat(1 << 20))];
     cluster.0.iter_mut().for_each(|world| world.unchecked = true);
     let add = |cluster: &mut Cluster, nth| {
         cluster.ok(0, plain(&format!("q{nth}")));
@@ -145,7 +146,8 @@ fn cross_partition_message_over_the_target_queue_byte_limit_is_still_delivered()
         let create = CreateQueue { queue, ..plain("small") };
         let create = if partitions == 0 { create.into() } else { partitioned(create, partitions) };
         let cluster = &mut Cluster::with([create, bind("amq.direct", "small", "small")]);
-        let (home, message) = (partitions / 2, Message { partition: Some(1), ..direct("small", &large) });
+        let home = partitions / 2;
+        let message = Message { partition: Some(1), ..direct("small", &large) };
         cluster.ok(3, cluster.routed(3, &[&[message.clone(), message]]));
         cluster.drain();
         // A queue that rejects takes one at a time, so that its limit still pushes back.
@@ -173,7 +175,8 @@ fn response_to_a_large_fan_out_reports_that_messages_are_still_in_transit() {
 
 #[test]
 fn transaction_with_too_many_cross_partition_sends_for_one_log_entry_is_rejected() {
-    let (mut world, count) = (World::new(), 64);
+    let mut world = World::new();
+    let count = 64;
     world.unchecked = true;
     let names = Vec::from_iter((0..ENTRY_PARCELS_MAX / 63 + 2).map(|nth| format!("q{nth}")));
     let queues =

@@ -13,7 +13,8 @@ use super::{Cluster, plain, publish, raise};
 use crate::outbox::{delete, set_limit};
 
 fn message(number: usize, partition: u32) -> Message {
-    let (id, key) = (format!("id {number}"), format!("customer {number}").into());
+    let id = format!("id {number}");
+    let key = format!("customer {number}").into();
     Message { id, key, ttl_ms: 1_000_000 + number as u64, partition: Some(partition), ..Message::default() }
 }
 
@@ -22,7 +23,8 @@ pub fn apply_all(mut each: impl FnMut(&str, &'static str, u64)) {
     let mut cluster = Cluster::with([plain("jobs").into()]);
     cluster.0.iter_mut().for_each(|world| world.unchecked = true);
     let mut run = |cluster: &mut Cluster, name, at, op: Op| {
-        let (kind, reply) = (op.name(), cluster.ok(at, op));
+        let kind = op.name();
+        let reply = cluster.ok(at, op);
         assert!(!matches!(reply, Reply::Relayed { blocked: Some(_), .. }), "{name}: {reply:?}");
         each(name, kind, cluster.world(at).rows());
     };
@@ -71,7 +73,9 @@ pub fn apply_all(mut each: impl FnMut(&str, &'static str, u64)) {
             ..Default::default()
         }
     };
-    let (namespace, cargo, parcels) = (super::bound(0), Cargo::Unplaced.into(), (0..32).map(wide).collect());
+    let namespace = super::bound(0);
+    let cargo = Cargo::Unplaced.into();
+    let parcels = (0..32).map(wide).collect();
     run(
         &mut cluster,
         "pass on",

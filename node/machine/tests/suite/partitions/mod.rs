@@ -223,7 +223,8 @@ pub fn everything_new() -> Vec<Op> {
         ..Parcel::default()
     };
     let relay = |(source, target), cargo: Cargo, queue: &str, parcel| {
-        let (namespace, queue) = (bound(target), queue.into());
+        let namespace = bound(target);
+        let queue = queue.into();
         Op::from(Relay { namespace, source, cargo: cargo.into(), queue, parcels: vec![parcel], floor: 0 })
     };
     let subs = vec![SubDefinition { name: "default".into(), is_paused: true, ..SubDefinition::default() }];

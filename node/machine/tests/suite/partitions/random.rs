@@ -83,9 +83,10 @@ enum Change {
 }
 
 fn messages() -> impl Strategy<Value = Vec<Message>> + Clone {
-    let (key, id) =
-        (select(&["", "", "", "k1", "k2", "k3", "k4"][..]), select(&["", "", "", "i", "j", "k"][..]));
-    let (subject, partition) = (select(&["a", "b", EVERYWHERE][..]), option::weighted(0.15, 0..PARTITIONS));
+    let key = select(&["", "", "", "k1", "k2", "k3", "k4"][..]);
+    let id = select(&["", "", "", "i", "j", "k"][..]);
+    let subject = select(&["a", "b", EVERYWHERE][..]);
+    let partition = option::weighted(0.15, 0..PARTITIONS);
     let one = (key, id, subject, partition).prop_map(|(key, id, subject, partition)| Message {
         key: key.into(),
         id: id.into(),
@@ -101,7 +102,9 @@ fn count() -> impl Strategy<Value = u32> + Clone {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let (at, queue, flag) = (|| 0..PARTITIONS, || select(&NAMES[..]), any::<bool>);
+    let at = || 0..PARTITIONS;
+    let queue = || select(&NAMES[..]);
+    let flag = any::<bool>;
     let change = prop_oneof![
         1 => Just(Change::Delete),
         1 => count().prop_map(Change::Replace),
@@ -275,7 +278,8 @@ impl Run {
 
     fn change(&mut self, queue: &str, change: Change) {
         let Some(settings) = self.settings(0, queue) else { return };
-        let (namespace, name) = (String::new(), "spare".to_owned());
+        let namespace = String::new();
+        let name = "spare".to_owned();
         let op: Op = match change {
             Change::Delete => delete(queue),
             Change::Replace(partitions) => {
@@ -308,7 +312,8 @@ impl Run {
     fn publish(&mut self, at: Option<u32>, queue: &str, mut messages: Vec<Message>, in_session: bool) {
         let (at, namespace) = entering(at);
         self.number(&mut messages);
-        let (mut command, last) = (publish(&namespace, queue, &messages), &mut self.sessions[at as usize]);
+        let mut command = publish(&namespace, queue, &messages);
+        let last = &mut self.sessions[at as usize];
         if in_session {
             let first_seq = last.first_seq + last.lengths.len() as u64;
             command = Publish { producer: last.producer, epoch: last.epoch, first_seq, ..command };
@@ -322,7 +327,8 @@ impl Run {
         let Ok(Reply::Attached(session)) = self.cluster.run(at, attach(&bound(at), queue, count)) else {
             return;
         };
-        let (world, consumer) = (self.cluster.world(at), session.consumer);
+        let world = self.cluster.world(at);
+        let consumer = session.consumer;
         let outcome = if fails { Settled::Retry } else { Settled::Ack };
         let ranges: Vec<_> = world.got().into_iter().map(|got| range(got, 1, outcome)).collect();
         // In one entry, so that it gets no more.
@@ -394,9 +400,10 @@ impl Run {
 
     fn settings(&self, at: u32, name: &str) -> Option<Settings> {
         let store = self.cluster.store(at);
-        let (queue, subs) =
-            (read::queue(store, &bound(at), name).ok()?, read::subs(store, &bound(at), name).ok()?);
-        let (forwards, spare) = (subs[0].forward.exhausted == DEAD, subs.get(1).map(|sub| sub.paused));
+        let queue = read::queue(store, &bound(at), name).ok()?;
+        let subs = read::subs(store, &bound(at), name).ok()?;
+        let forwards = subs[0].forward.exhausted == DEAD;
+        let spare = subs.get(1).map(|sub| sub.paused);
         Some(Settings { partitions: queue.partitions, max_length: queue.queue.max_length, forwards, spare })
     }
 

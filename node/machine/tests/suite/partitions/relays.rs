@@ -153,7 +153,8 @@ fn messages_from_a_partition_restored_from_backup_are_not_mistaken_for_duplicate
 #[test]
 fn partition_that_lost_its_state_recovers_the_queue_configuration_on_the_next_update() {
     let cluster = &mut with_jobs();
-    let (queue, name) = (|| "jobs".to_owned(), || "audit".to_owned());
+    let queue = || "jobs".to_owned();
+    let name = || "audit".to_owned();
     let backup = cluster.store(1).clone();
     cluster.define(CreateSub { queue: queue(), name: name(), ..CreateSub::default() });
     let options = SubOptions { keep_status_ms: 60_000, ..SubOptions::default() };
@@ -198,7 +199,8 @@ fn offsets_of_a_lost_partition_do_not_go_back_after_a_second_data_loss() {
 fn restored_partition_adopts_the_immutable_settings_of_a_queue_recreated_since_the_backup() {
     let keyed = Settings { order: Order::Key.into(), ..Settings::default() };
     let with = |settings, queue| CreateQueue { settings, queue, ..plain("jobs") };
-    let (none, retain) = (QueueSettings::default(), Retain { latest_per_key: true, ..Retain::default() });
+    let none = QueueSettings::default();
+    let retain = Retain { latest_per_key: true, ..Retain::default() };
     let all = [
         with(keyed, none),
         with(Settings::default(), QueueSettings { priorities: true, ..none }),
@@ -342,7 +344,8 @@ fn retried_cross_partition_publish_does_not_duplicate_in_transit_messages() {
     };
     let Reply::Relaying { positions, transit } = cluster.ok(0, command.clone()) else { panic!("some leave") };
     assert_eq!(positions, runs(false));
-    let (first_seq, later) = (5, publish("", "jobs", &assigned(0, "e")));
+    let first_seq = 5;
+    let later = publish("", "jobs", &assigned(0, "e"));
     assert!(matches!(
         cluster.ok(0, Publish { producer, epoch, first_seq, ..later }),
         Reply::Published { .. }

@@ -61,12 +61,14 @@ fn restored_partition_0_regains_newer_subscriptions_settings_and_partitions() {
     let create = CreateQueue { queue: retaining(1), routes: routes.clone(), ..plain("jobs") };
     let cluster = &mut Cluster::with([partitioned(create, 2)]);
     let backup = cluster.store(0).clone();
-    let (name, queue) = ("jobs".into(), retaining(100));
+    let name = "jobs".into();
+    let queue = retaining(100);
     cluster.define(UpdateQueue { name, queue, routes, ..UpdateQueue::default() });
     cluster.define(raise("jobs", 4));
     cluster.define(subscribe("audit"));
     HEALTHY.repeat(3).into_iter().for_each(|at| cluster.fill(at));
-    let (settings, backlogs) = (cluster.settings(1), cluster.backlogs(1));
+    let settings = cluster.settings(1);
+    let backlogs = cluster.backlogs(1);
 
     cluster.restore_first(backup, 1000);
     cluster.define(raise("jobs", 2));
@@ -86,7 +88,8 @@ fn restored_partition_0_regains_newer_subscriptions_settings_and_partitions() {
 #[test]
 fn recreating_a_queue_lost_in_a_partition_0_restore_keeps_the_other_partitions_data() {
     let keyed = Settings { order: Order::Key.into(), ..Settings::default() };
-    let (none, retain) = (QueueSettings::default(), Retain { latest_per_key: true, ..Retain::default() });
+    let none = QueueSettings::default();
+    let retain = Retain { latest_per_key: true, ..Retain::default() };
     let all = [
         (keyed, none),
         (keyed, QueueSettings { retain, ..none }),
@@ -100,7 +103,8 @@ fn recreating_a_queue_lost_in_a_partition_0_restore_keeps_the_other_partitions_d
         cluster.define(create(lost, 4));
         cluster.define(subscribe("audit"));
         HEALTHY.into_iter().for_each(|at| cluster.fill(at));
-        let (backlogs, settings) = (cluster.backlogs(1), cluster.settings(1));
+        let backlogs = cluster.backlogs(1);
+        let settings = cluster.settings(1);
         cluster.restore_first(backup, 1000);
         // The queue gets a higher id than it had.
         cluster.define(plain("other"));
@@ -207,7 +211,8 @@ proptest! {
         saved in steps(),
         rounds in collection::vec((steps(), steps()), 1..3),
     ) {
-        let (cluster, mut expected) = (&mut Cluster::with([partitioned(plain("jobs"), 4)]), Expected::default());
+        let cluster = &mut Cluster::with([partitioned(plain("jobs"), 4)]);
+        let mut expected = Expected::default();
         saved.into_iter().for_each(|(step, _)| expected.run(cluster, step));
         for (round, (lost, later)) in (1..).zip(rounds) {
             cluster.drain();

@@ -29,7 +29,8 @@ impl Cluster {
     /// Applies a command that has to be refused without changing a row.
     #[track_caller]
     fn refusal(&mut self, at: u32, op: impl Into<Op>) -> Refusal {
-        let (op, before) = (op.into(), self.store(at).clone());
+        let op = op.into();
+        let before = self.store(at).clone();
         let Err(refusal) = self.run(at, op.clone()) else { panic!("{op:?} was accepted") };
         assert!(*self.store(at) == before, "{op:?} changed something");
         refusal
@@ -147,7 +148,9 @@ fn queue_and_subscription_changes_addressed_to_one_partition_are_rejected() {
     let cluster = &mut with_jobs(2);
     for at in 0..2 {
         let create = || CreateQueue { namespace: bound(at), ..plain("new") };
-        let (namespace, name, queue) = (|| bound(at), jobs, jobs);
+        let namespace = || bound(at);
+        let name = jobs;
+        let queue = jobs;
         let ops: [Op; 12] = [
             create().into(),
             partitioned(create(), 2),
@@ -183,7 +186,8 @@ fn settling(queue: &str, outcome: Outcome) -> Transact {
 
 /// The operations that see the messages or consumers of `jobs`.
 fn seeing(namespace: &str) -> Vec<Op> {
-    let (own, queue) = (|| namespace.to_owned(), jobs);
+    let own = || namespace.to_owned();
+    let queue = jobs;
     let cancel = vec![Cancel { queue: queue(), position: 1, ..Cancel::default() }];
     let take_parked = vec![TakeParked { queue: queue(), position: 1, ..TakeParked::default() }];
     let below = RequireLengthBelow { queue: queue(), subscription: String::new(), length: 9 };

@@ -8,7 +8,8 @@ use super::*;
 async fn queue_admin_operations_aggregate_over_partitions() {
     let (_cluster, client) = start(3).await;
     create(&client, "plain", 0).await;
-    let (queues, subscriptions) = (client.queues(), client.subscriptions("q"));
+    let queues = client.queues();
+    let subscriptions = client.subscriptions("q");
     assert_eq!(
         subscriptions.explain("").await.unwrap().iter().filter(|it| **it == Obstacle::Empty).count(),
         1
@@ -100,7 +101,8 @@ async fn copy_and_move_read_every_source_partition_and_repartition_messages_by_k
 #[tokio::test]
 async fn scheduled_message_keeps_its_explicit_partition() {
     let (_cluster, client) = start(2).await;
-    let (cron, queue) = (Cron::new("0 2 * * *"), client.queue::<u32>("q"));
+    let cron = Cron::new("0 2 * * *");
+    let queue = client.queue::<u32>("q");
     client.schedules().put("nightly", &cron, &queue, Message::new(1).partition(1)).await.unwrap();
     assert_eq!(client.schedules().list().await.unwrap()[0].message.meta.partition(), Some(1));
 }

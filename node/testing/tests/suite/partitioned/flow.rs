@@ -17,7 +17,8 @@ async fn keep_for_readers(client: &Client) {
 async fn messages_with_the_same_key_go_to_one_partition_in_order() {
     let (_cluster, client) = start(4).await;
     publish(&client, (0..400).map(|n| Message::new(n).key(format!("k{}", n % 20)))).await;
-    let (mut consumer, mut last) = (attach(&client, 64).await, BTreeMap::new());
+    let mut consumer = attach(&client, 64).await;
+    let mut last = BTreeMap::new();
     assert_eq!(consumer.partitions(), 4);
     for _ in 0..400 {
         let delivery = next(&mut consumer).await;
@@ -157,8 +158,8 @@ async fn idle_consumer_and_reader_notice_when_their_queue_becomes_partitioned() 
     let (_cluster, client) = start(0).await;
     keep_for_readers(&client).await;
     publish(&client, [Message::new(1)]).await;
-    let (mut consumer, mut reader) =
-        (attach(&client, 8).await, client.queues().read("q", Start::Earliest, 0, true));
+    let mut consumer = attach(&client, 8).await;
+    let mut reader = client.queues().read("q", Start::Earliest, 0, true);
     next(&mut consumer).await.ack().await.unwrap();
     soon(reader.next()).await.unwrap().unwrap();
     client.queues().repartition("q", 2, 1, true).await.unwrap();

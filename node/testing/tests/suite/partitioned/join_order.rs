@@ -18,7 +18,8 @@ async fn assert_decision_follows(client: &Client, key: String, is_event: bool) {
     }
     publish(client, (1..=EARLIER + 2).map(|n| Message::new(n).key(key_in(1, 3)))).await;
     create(client, "other", 0).await;
-    let (full, other) = (target.clone(), client.queue::<u32>("other"));
+    let full = target.clone();
+    let other = client.queue::<u32>("other");
     let _worker = client.queue::<u32>("q").worker().start(move |job: Job<u32>| {
         std::future::ready(match job.value {
             ..=EARLIER => job.transaction().publish(&full, keyed(job.value)),
@@ -71,7 +72,8 @@ async fn steps_drain_a_namespace_that_fan_ins_took_over_its_quota() {
         create(&client, "end", partitions).await;
         let quotas = Quotas { bytes: 100_000, ..Quotas::default() };
         client.namespaces().update("default", quotas, None).await.unwrap();
-        let (source, end) = (client.queue::<(u32, String)>("q"), client.queue::<u32>("end"));
+        let source = client.queue::<(u32, String)>("q");
+        let end = client.queue::<u32>("end");
         for (child, n) in (0..2).flat_map(|child| (0..NAMES).map(move |n| (child, n))) {
             let large = Message::new((n, "x".repeat(40_000))).key(key_in(1, 2));
             let step = client.with_timeout(Duration::from_secs(1)).transaction();

@@ -19,7 +19,8 @@ struct Cut {
 
 impl Connector for Cut {
     fn connect(&self, host: &str, port: u16) -> BoxFuture<'static, io::Result<BoxedIo>> {
-        let (connecting, mut cut) = (TcpConnector.connect(host, port), self.cut.subscribe());
+        let connecting = TcpConnector.connect(host, port);
+        let mut cut = self.cut.subscribe();
         if !self.has_first.swap(true, Ordering::Relaxed) {
             return connecting;
         }
@@ -28,7 +29,8 @@ impl Connector for Cut {
             if is_cut {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
-            let (mut server, (ours, mut theirs)) = (connecting.await?, tokio::io::duplex(65_536));
+            let mut server = connecting.await?;
+            let (ours, mut theirs) = tokio::io::duplex(65_536);
             tokio::spawn(async move {
                 tokio::select! {
                     biased;
@@ -43,7 +45,8 @@ impl Connector for Cut {
 
 #[tokio::test]
 async fn unreachable_partition_is_reported_in_stats_and_does_not_block_the_others() {
-    let (cluster, cut) = (TestCluster::start().await, Cut::default());
+    let cluster = TestCluster::start().await;
+    let cut = Cut::default();
     let (subscription, settings) = Default::default();
     cluster.client().queues().create_partitioned("q", 2, 0, subscription, settings).await.unwrap();
     let builder = Client::builder().endpoints(cluster.endpoints()).timeout(Duration::from_secs(3));
@@ -71,7 +74,8 @@ async fn unreachable_partition_is_reported_in_stats_and_does_not_block_the_other
 
 #[tokio::test]
 async fn new_producer_and_consumer_work_around_a_partition_that_is_down() {
-    let (cluster, cut) = (TestCluster::start().await, Cut::default());
+    let cluster = TestCluster::start().await;
+    let cut = Cut::default();
     let (subscription, settings) = Default::default();
     cluster.client().queues().create_partitioned("q", 2, 0, subscription, settings).await.unwrap();
     cut.cut.send_replace(true);
@@ -106,7 +110,8 @@ async fn messages_without_a_key_are_refused_only_when_every_partition_is_full() 
 
 #[tokio::test]
 async fn closing_does_not_wait_for_a_partition_that_went_down_after_it_was_used() {
-    let (cluster, cut) = (TestCluster::start().await, Cut::default());
+    let cluster = TestCluster::start().await;
+    let cut = Cut::default();
     let (subscription, settings) = Default::default();
     cluster.client().queues().create_partitioned("q", 2, 0, subscription, settings).await.unwrap();
     let builder = Client::builder().endpoints(cluster.endpoints()).timeout(2 * PATIENCE);

@@ -10,7 +10,8 @@ async fn transaction_is_confined_to_the_partition_of_the_message_it_acks() {
     create(&client, "plain", 0).await;
     publish(&client, [1, 2].map(|n| Message::new(n).partition(n))).await;
     let mut consumer = attach(&client, 8).await;
-    let (a, b) = (next(&mut consumer).await, next(&mut consumer).await);
+    let a = next(&mut consumer).await;
+    let b = next(&mut consumer).await;
     for crossing in [
         client.transaction().ack(&a).ack(&b),
         client.transaction().ack(&a).ack_with_result(&b, &1),

@@ -34,12 +34,15 @@ impl Driver {
         if let Some(user) = options["user"].as_str() {
             builder = builder.password(user, text(&options["password"]));
         }
-        let (client, held, jobs) = (builder.build()?, BTreeMap::new(), Jobs::default());
+        let client = builder.build()?;
+        let held = BTreeMap::new();
+        let jobs = Jobs::default();
         Ok(Self { client, producer: None, consumer: None, worker: None, held, jobs })
     }
 
     pub(crate) async fn run(&mut self, command: &Value) -> Answer {
-        let (queue, lease) = (wire::queue(&self.client, command), || wire::lease(command));
+        let queue = wire::queue(&self.client, command);
+        let lease = || wire::lease(command);
         let wait = || millis(&command["wait_ms"]).expect("a time to wait");
         Ok(match text(&command["op"]) {
             "create" => self.create(command).await?,
@@ -113,7 +116,8 @@ impl Driver {
         };
         let [partitions, shards] =
             ["partitions", "shards"].map(|it| command[it].as_u64().unwrap_or(0) as u32);
-        let (queues, name) = (self.client.queues(), text(&command["queue"]));
+        let queues = self.client.queues();
+        let name = text(&command["queue"]);
         let new = queues.create_partitioned(name, partitions, shards, settings, QueueSettings::default());
         Ok(new.await?.created.into())
     }
@@ -123,7 +127,8 @@ impl Driver {
             Some(producer) => producer,
             None => &wire::queue(&self.client, command).producer().open().await?,
         };
-        let (mut sent, mut results) = (Vec::new(), Vec::new());
+        let mut sent = Vec::new();
+        let mut results = Vec::new();
         for message in list(&command["messages"]) {
             sent.push(producer.send(wire::message(message)).await);
         }
@@ -158,7 +163,8 @@ impl Driver {
     }
 
     fn work(&mut self, command: &Value) {
-        let (worker, jobs) = (wire::queue(&self.client, command).worker(), self.jobs.clone());
+        let worker = wire::queue(&self.client, command).worker();
+        let jobs = self.jobs.clone();
         let worker = worker
             .concurrency(number(&command["concurrency"]) as usize)
             .prefetch(number(&command["prefetch"]) as u32)

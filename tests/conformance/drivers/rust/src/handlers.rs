@@ -84,7 +84,8 @@ pub(crate) async fn remote(jobs: Jobs, job: Job<Value>) -> Result<Handled, Strin
 /// Appends the language to the order's record, and passes the order on.
 pub(crate) async fn saga_step(next: String, job: Job<Value>) -> Result<Transaction, Error> {
     println!("{}", json!({ "job": wire::delivery(&job) }));
-    let (client, key) = (job.local(), text(&job.value["order"]));
+    let client = job.local();
+    let key = text(&job.value["order"]);
     let seen = client.kv().get(key).await?;
     sleep(Duration::from_millis(50)).await;
     let mut record = seen.as_ref().map(|entry| entry.value.to_vec()).unwrap_or_default();

@@ -166,7 +166,8 @@ pub(crate) async fn commit(tx: Transaction) -> Result<Value, Error> {
 }
 
 pub(crate) fn outcome(command: &Value) -> Outcome {
-    let (after, reason) = (millis(&command["after_ms"]), text(&command["reason"]).to_owned());
+    let after = millis(&command["after_ms"]);
+    let reason = text(&command["reason"]).to_owned();
     match text(&command["outcome"]) {
         "ack" => Outcome::Ack,
         "retry" => Outcome::Retry { after, reason },

@@ -48,7 +48,8 @@ impl Consumers {
         rules: Consuming,
         is_exclusive: bool,
     ) -> Result<u64> {
-        let (vhost, share) = (&self.shared.vhost, Arc::clone(&self.shared.consumers).try_acquire_owned());
+        let vhost = &self.shared.vhost;
+        let share = Arc::clone(&self.shared.consumers).try_acquire_owned();
         let share = share.map_err(|_| {
             PRECONDITION_FAILED.with(format!("a connection has at most {CONSUMERS_MAX} consumers"))
         })?;

@@ -82,7 +82,8 @@ impl Consumers {
         let Poll::Ready(Some(next)) = source.session.poll_next_unpin(cx) else { return Ok(false) };
         match (next.map_err(Error::from), &source.state) {
             (Ok(delivery), State::Consuming { tag, no_ack, .. }) => {
-                let (carrier, no_ack) = (Carrier::Deliver(tag.clone()), *no_ack);
+                let carrier = Carrier::Deliver(tag.clone());
+                let no_ack = *no_ack;
                 self.send(id, delivery, carrier, no_ack);
             }
             (Ok(unwanted), _) => {
@@ -115,7 +116,8 @@ impl Consumers {
         let Some(source) = self.sources.get_mut(&id) else { return };
         source.held += 1;
         self.last_tag += 1;
-        let (delivery_tag, redelivered) = (self.last_tag, delivery.redelivered);
+        let delivery_tag = self.last_tag;
+        let redelivered = delivery.redelivered;
         let Outbound { exchange, routing_key, properties } = outbound(&delivery, source.rules.with_lease);
         let method = match carrier {
             Carrier::Deliver(consumer_tag) => method!(
@@ -165,9 +167,11 @@ impl Consumers {
             self.unacked.values_mut().chain(deferred).chain(self.unwritten.iter_mut().map(|(_, held)| held))
         {
             let Some(source) = self.sources.get(&held.source) else { continue };
-            let (timeout, lease) = (source.rules.timeout, source.session.lease());
+            let timeout = source.rules.timeout;
+            let lease = source.session.lease();
             if now - held.since > timeout {
-                let (channel, ms) = (self.channel, timeout.as_millis());
+                let channel = self.channel;
+                let ms = timeout.as_millis();
                 return Err(PRECONDITION_FAILED.with(format!(
                     "delivery acknowledgement on channel {channel} timed out. Timeout value used: {ms} ms"
                 )));
@@ -210,7 +214,8 @@ impl Source {
             self.session.set_discard_parked(self.discards);
         }
         if answer.is_none() && self.held > 0 && now - *asked >= REFRESH_INTERVAL {
-            let (topology, queue) = (shared.vhost.first_partition().topology(), Arc::clone(&self.queue));
+            let topology = shared.vhost.first_partition().topology();
+            let queue = Arc::clone(&self.queue);
             let task = tokio::spawn(async move { topology.queue(&queue).await.ok() });
             self.refresh = (now, Some(AbortOnDropHandle::new(task)));
         }

@@ -61,7 +61,8 @@ impl Consumers {
             None => self.shared.queue_through(&self.shared.vhost.first_partition(), name).await?,
         };
         // The random start starves no partition.
-        let (client, first) = (self.shared.vhost.client.clone(), self.shared.random_below(partitions));
+        let client = self.shared.vhost.client.clone();
+        let first = self.shared.random_below(partitions);
         let ask = move |partition| {
             let topology = client.partition(partition).topology();
             async move { (partition, topology.queue(name).await) }
