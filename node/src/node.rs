@@ -103,7 +103,7 @@ impl Node {
         let (join, members, inbox) = cluster::channel();
         let found = dir.identity().filter(|_| !planted(Bug::MemberSaysNew));
         let (started, budget) =
-            listen_and_serve(&config, &parts, &ports, (incarnation, found), (adopt, join)).await?;
+            listen_and_serve(&config, &parts, &ports, incarnation, found, adopt, join).await?;
         if buggify("node/node/asked_while_starting") {
             // On real threads the servers answer while the start goes on. This is long enough to be asked.
             tokio::time::sleep(2 * HELLO_TIMEOUT).await;
@@ -131,7 +131,7 @@ impl Node {
             tasks.push(until(&base.stop, cluster::redirect_joins(directory.clone(), inbox)));
             None
         } else {
-            match start_first(&base, &dir, &formation, (me.clone(), members, inbox)).await {
+            match start_first(&base, &dir, &formation, me.clone(), members, inbox).await {
                 Err(StartError::Storage(problem)) if base.config.rejoin && problem.is_loss() => {
                     drop(dir);
                     return Err(set_aside(&base.config, &problem));
@@ -288,8 +288,10 @@ async fn listen_and_serve(
     config: &Config,
     parts: &Components,
     ports: &Ports,
-    (incarnation, found): ([u8; 16], Option<Identity>),
-    (adopt, join): (mpsc::Sender<AdoptRequest>, mpsc::Sender<Join>),
+    incarnation: [u8; 16],
+    found: Option<Identity>,
+    adopt: mpsc::Sender<AdoptRequest>,
+    join: mpsc::Sender<Join>,
 ) -> Result<(Started, Budget), StartError> {
     let clients = bind(&*ports.clients, &config.client_addr, "clients").await?;
     let peers = bind(&*ports.peers, &config.peer_addr, "peers").await?;
@@ -328,7 +330,7 @@ async fn listen_and_serve(
     );
     let listeners = Listeners { clients, peers, http: health };
     let (mut servers, node, budget) =
-        servers::start(config, parts, ports, listeners, (&service, &peer_api), &stop).await?;
+        servers::start(config, parts, ports, listeners, &service, &peer_api, &stop).await?;
     if let Some(to_fetch) = to_fetch {
         servers.push(keep_jwt_keys(parts, to_fetch, stop.clone())?);
     }
@@ -456,7 +458,9 @@ async fn start_first(
     base: &Base,
     dir: &DataDir,
     formation: &Formation,
-    (me, members, inbox): (Me, Members, Inbox),
+    me: Me,
+    members: Members,
+    inbox: Inbox,
 ) -> Result<Running, StartError> {
     let Base { config, parts, .. } = base;
     let mut first = base.start(me.clone(), disk::open(config, parts, dir, FIRST).await?, members).await?;

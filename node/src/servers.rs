@@ -34,7 +34,8 @@ pub(crate) async fn start(
     parts: &Components,
     ports: &Ports,
     listeners: Listeners,
-    (service, peer_api): (&Service, &PeerApi),
+    service: &Service,
+    peer_api: &PeerApi,
     stop: &CancellationToken,
 ) -> Result<(Vec<JoinHandle<()>>, Local, Budget), StartError> {
     let of_clients = Slots::new("clients", config.client_connections_max);

@@ -50,7 +50,8 @@ pub(crate) async fn queue(client: &Client, name: &str, changes: &Changes) -> Res
 
 pub(crate) async fn subscription(
     client: &Client,
-    (queue, name): (&str, &str),
+    queue: &str,
+    name: &str,
     changes: &Changes,
     data: &[u8],
 ) -> Result<(), Error> {
@@ -142,7 +143,8 @@ pub(crate) async fn compression_on_create(
 /// The settings of a queue, and of one of its subscriptions if that exists.
 pub(crate) async fn current(
     client: &Client,
-    (queue, name): (&str, &str),
+    queue: &str,
+    name: &str,
     data: &mut Vec<u8>,
 ) -> Result<Value, Error> {
     let subs = client.subscriptions(queue);

@@ -201,7 +201,7 @@ impl Held {
     }
 
     fn item(&self, how: How, reply: Option<oneshot::Sender<Result<(), Error>>>) -> Item {
-        Item::new((self.position, self.token), how, self.common.timeout, reply)
+        Item::new(self.position, self.token, how, self.common.timeout, reply)
     }
 
     /// Asks for the lease to end this long after now, or a lease of the subscription as it was when the

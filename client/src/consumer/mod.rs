@@ -363,7 +363,7 @@ impl<T, C> Consumer<T, C> {
         for common in self.group.all() {
             let Common { shared, commands, timeout, lease, .. } = &*common;
             for (position, token) in shared.renew(*lease) {
-                let item = Item::new((position, token), How::extend(Some(*lease)), *timeout, None);
+                let item = Item::new(position, token, How::extend(Some(*lease)), *timeout, None);
                 let _ = commands.send(Command::Settle(item)); // if it is over, there is nothing to extend
             }
         }

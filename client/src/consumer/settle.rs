@@ -40,7 +40,8 @@ pub(super) struct Item {
 impl Item {
     /// Handed in now.
     pub(super) fn new(
-        (position, token): (u64, u64),
+        position: u64,
+        token: u64,
         how: How,
         timeout: Duration,
         reply: Option<oneshot::Sender<Result<(), Error>>>,
@@ -64,7 +65,7 @@ impl Item {
 
     /// Gives back what was dropped.
     pub(super) fn give_back((position, token): (u64, u64), timeout: Duration) -> Self {
-        Self { quiet: true, ..Self::new((position, token), Outcome::release().into(), timeout, None) }
+        Self { quiet: true, ..Self::new(position, token, Outcome::release().into(), timeout, None) }
     }
 
     /// Nobody waits for the answer, and nobody else for the message.

@@ -5,7 +5,7 @@ type Answer = oneshot::Receiver<Result<(), Error>>;
 fn item(position: u64, token: u64, outcome: v1::Outcome) -> (Item, Answer) {
     let (reply, answer) = oneshot::channel();
     let how = How { outcome, delay_ms: 0, reason: String::new() };
-    (Item::new((position, token), how, Duration::ZERO, Some(reply)), answer)
+    (Item::new(position, token, how, Duration::ZERO, Some(reply)), answer)
 }
 
 fn pushed(items: &[(u64, u64, v1::Outcome)]) -> (Settles, Vec<Answer>) {
@@ -54,7 +54,7 @@ fn acks_are_deferred_only_if_no_caller_awaits_them() {
             let (reply, answer) = oneshot::channel();
             answers.push(answer);
             let how = How { outcome: *outcome, delay_ms: 0, reason: String::new() };
-            settles.push(Item::new((1, 1), how, Duration::ZERO, awaited.then_some(reply)));
+            settles.push(Item::new(1, 1, how, Duration::ZERO, awaited.then_some(reply)));
         }
         settles.next().unwrap().with_next
     };

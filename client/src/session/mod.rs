@@ -223,7 +223,7 @@ impl Session {
             let sent = match is_committed {
                 // The commit stream answers in order, so a wait there would delay all others.
                 true => Box::pin(stream::call(&channel, request())).await,
-                false => commits.send((&channel, &link), request).await,
+                false => commits.send(&channel, &link, request).await,
             };
             let status = match sent {
                 Ok(response) => return Ok(response),

@@ -69,7 +69,8 @@ impl Commits {
     /// Makes one attempt.
     pub(super) async fn send(
         &self,
-        (channel, link): (&Channel, &Link),
+        channel: &Channel,
+        link: &Link,
         request: impl Fn() -> v1::TransactRequest,
     ) -> Result<v1::TransactResponse, Status> {
         if let Some(answer) = self.enqueue(channel, link, request()) {

@@ -79,7 +79,8 @@ pub async fn look(client: &Client, number: u64) -> Result<(KvEntry, Order), Fail
 pub(crate) fn step(
     begun: Transaction,
     client: &Client,
-    (number, seen): (u64, Option<&KvEntry>),
+    number: u64,
+    seen: Option<&KvEntry>,
     order: Order,
 ) -> Transaction {
     let key = key(number);

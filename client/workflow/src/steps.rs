@@ -21,11 +21,11 @@ pub async fn reserve(job: Job<Order>) -> Result<Transaction, Failure> {
     let (seen, item) = stock(&client, &job.value.item).await?;
     let Some(left) = item.stock.checked_sub(1) else {
         let sold_out = Order { status: Status::SoldOut, ..job.value.clone() };
-        return Ok(step(job.transaction(), &client, (number, None), sold_out));
+        return Ok(step(job.transaction(), &client, number, None, sold_out));
     };
     let reserved = Order { status: Status::Reserved, ..job.value.clone() };
     let next = restock(job.transaction(), &job.value.item, seen.as_ref(), &Item { stock: left, ..item });
-    Ok(step(next, &client, (number, None), reserved).publish(&client.queue::<u64>(CHARGES), number))
+    Ok(step(next, &client, number, None, reserved).publish(&client.queue::<u64>(CHARGES), number))
 }
 
 /// Charges the card. Without one, the customer is reminded after a day. If the card is declined, the item
@@ -37,7 +37,7 @@ pub async fn charge(job: Job<u64>) -> Result<Transaction, Failure> {
     let client = job.client();
     let number = job.value;
     let (seen, order) = look(&client, number).await?;
-    let to = |status, begun| step(begun, &client, (number, Some(&seen)), Order { status, ..order.clone() });
+    let to = |status, begun| step(begun, &client, number, Some(&seen), Order { status, ..order.clone() });
     match order.card.as_deref() {
         None => {
             let later = Message::new(number).id(reminder(number)).delay(DAY);
@@ -66,7 +66,7 @@ pub async fn ship(job: Job<u64>) -> Result<Transaction, Failure> {
         return Err("there is no address".into());
     }
     let shipped = Order { status: Status::Shipped, ..order };
-    Ok(step(job.transaction(), &client, (number, Some(&seen)), shipped))
+    Ok(step(job.transaction(), &client, number, Some(&seen), shipped))
 }
 
 /// An item as it is now; one that the shop does not have is one that is sold out.

@@ -59,8 +59,11 @@ mod tests {
     #[test]
     fn queue_exists_error_lists_every_setting_that_differs_from_the_request() {
         let refused = || {
-            Failure::new("the queue \"q\" exists with other settings", "")
-                .because("QUEUE_EXISTS", ("queue", "q"))
+            Failure::new("the queue \"q\" exists with other settings", "").because(
+                "QUEUE_EXISTS",
+                "queue",
+                "q",
+            )
         };
         let asked = json!({"order": "total", "lease_ms": 5, "retain": {"count": 1, "bytes": 0}, "same": [1]});
         let there = json!({"order": "none", "lease_ms": 5, "retain": {"count": 0, "bytes": 0}, "same": [1], "filter": "a"});

@@ -69,7 +69,7 @@ impl Failure {
 
     /// Refused, for a reason with a stable name, and a fact of it.
     #[must_use]
-    pub(super) fn because(mut self, reason: &str, (detail, value): (&str, &str)) -> Self {
+    pub(super) fn because(mut self, reason: &str, detail: &str, value: &str) -> Self {
         self.details = [(detail, value)].into_iter().collect();
         self.what = format!("{} ({reason})", self.what);
         self.reason = Some(reason.to_owned());

@@ -120,7 +120,7 @@ async fn partition_of(status: &MessageStatus, parts: &[Part], [queue, sub, id]: 
 }
 
 fn unknown(what: String, action: &str, id: &str) -> Failure {
-    Failure::new(what, action).because("UNKNOWN_MESSAGE", ("id", id))
+    Failure::new(what, action).because("UNKNOWN_MESSAGE", "id", id)
 }
 
 fn word(variant: impl std::fmt::Debug) -> String {

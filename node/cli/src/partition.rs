@@ -205,7 +205,7 @@ impl OfQueue {
         if has_position && parts.len() > 1 {
             let count = parts.len().to_string();
             let what = format!("queue {queue:?} has {count} partitions, each with its own positions");
-            let mut failure = Failure::new(what, "").because("PARTITION_REQUIRED", ("queue", queue));
+            let mut failure = Failure::new(what, "").because("PARTITION_REQUIRED", "queue", queue);
             failure.details = [("queue", queue), ("partitions", &count)].into_iter().collect();
             return Err(failure);
         }

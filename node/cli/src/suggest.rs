@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn did_you_mean_hint_takes_the_misspelled_name_from_the_error_details() {
-        let mut failure = Failure::new("whatever it says", "").because("UNKNOWN_QUEUE", ("queue", "ordres"));
+        let mut failure = Failure::new("whatever it says", "").because("UNKNOWN_QUEUE", "queue", "ordres");
         assert_eq!(unknown(&failure, None).map(|unknown| unknown.name), Some("ordres"));
         failure.ask("did you mean \"orders\"?");
         assert_eq!(failure.what, "whatever it says; did you mean \"orders\"? (UNKNOWN_QUEUE)");

@@ -100,7 +100,7 @@ fn issue(args: &IssueArgs) -> Result<(), Failure> {
     let hosts = (!args.client).then_some(&args.host[..]);
     let name = std::slice::from_ref(&args.name);
     let named = if args.node.is_empty() { name } else { &args.node };
-    let cluster = sign(&args.dir, (&args.name, named), hosts, args.days)?;
+    let cluster = sign(&args.dir, &args.name, named, hosts, args.days)?;
     let dir = args.dir.display();
     let name = &args.name;
     let whose = match (args.client, named.len()) {
@@ -124,7 +124,8 @@ pub(super) fn make_authority(dir: &Path, cluster: &str, days: u32) -> Result<(),
 /// hosts, or without any for a program. `named` are the nodes or the user. Returns the name of the cluster.
 pub(super) fn sign(
     dir: &Path,
-    (name, named): (&str, &[String]),
+    name: &str,
+    named: &[String],
     hosts: Option<&[String]>,
     days: u32,
 ) -> Result<String, Failure> {

@@ -75,7 +75,7 @@ async fn walk(
             }
             true
         };
-        summaries::walk((caller, &context), Selection::after(String::new()), Partial::NO, &mut visit).await?;
+        summaries::walk(caller, &context, Selection::after(String::new()), Partial::NO, &mut visit).await?;
     }
     Ok(true)
 }
@@ -189,7 +189,7 @@ async fn show_queue(caller: Caller, path: RawPathParams) -> Result<Response> {
             // A prefix of the name comes shortly before it.
             let after = name[..name.floor_char_boundary(name.len().saturating_sub(1))].to_owned();
             let wanted = Selection { after, names: &|it| it == name, at_once: 1 };
-            summaries::walk((&caller, &context), wanted, Partial::NO, &mut keep).await?;
+            summaries::walk(&caller, &context, wanted, Partial::NO, &mut keep).await?;
             let sub = found.ok_or_else(|| Refusal::UnknownSubscription("default".into()))?;
             (sub.stats, sub.unseen)
         }

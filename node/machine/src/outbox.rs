@@ -101,7 +101,8 @@ pub(crate) fn schedule<S: Store>(
 pub(crate) fn remove<S: Store>(
     tx: &mut Tx<'_, S>,
     outbox: &mut Outbox,
-    (place, of): (&Key, Unsent),
+    place: &Key,
+    of: Unsent,
     count: usize,
 ) -> Result<(), StoreError> {
     if count == 0 {

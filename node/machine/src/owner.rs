@@ -99,7 +99,8 @@ impl Owners {
         &mut self,
         rows: &impl Read,
         owner: Option<&Owner>,
-        (from, to): (&str, &str),
+        from: &str,
+        to: &str,
     ) -> Result<bool, StoreError> {
         let from = Subject::Queue(from);
         let to = Subject::Queue(to);

@@ -76,7 +76,8 @@ fn has_new(session: &Session) -> bool {
 /// Adds the receipt of a committed transaction. The producer has those up to `acked`.
 pub(crate) fn keep<S: Store>(
     tx: &mut Tx<'_, S>,
-    (producer, seq): (u64, u64),
+    producer: u64,
+    seq: u64,
     acked: u64,
     done: &Transacted,
 ) -> Result<(), StoreError> {

@@ -54,7 +54,8 @@ pub(crate) fn owner_of(rows: &impl Read, id: QueueId) -> Result<Option<Owner>, S
 pub(crate) fn set<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
-    (namespace, name): (&str, &str),
+    namespace: &str,
+    name: &str,
     routes: &[String],
 ) -> Result<bool, Stop> {
     let old = of(&tx.rows, id)?;

@@ -23,7 +23,8 @@ pub(crate) fn keep<S: Store>(
     counters: &mut Namespace,
     namespace: u32,
     name: Name<'_>,
-    (next_position, next_token): (u64, u64),
+    next_position: u64,
+    next_token: u64,
 ) -> Result<(), StoreError> {
     let floor = floor(counters);
     if next_position <= floor.next_position && next_token <= floor.next_token {

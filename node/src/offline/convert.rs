@@ -37,7 +37,7 @@ pub async fn convert(
     config.check()?;
     let old = newest(from, allow_minority)?;
     let dir = DataDir::open_to_restore(&config.data_dir)?;
-    let node = restore::begin(&dir, (crate::shards::FIRST, parts.random.id()), config, parts).await?;
+    let node = restore::begin(&dir, crate::shards::FIRST, parts.random.id(), config, parts).await?;
     let done = fill(&node, parts, &old).await;
     node.close().await;
     let restored = done?;
@@ -98,7 +98,7 @@ async fn fill(node: &Stopped, parts: &Components, old: &LegacyNode) -> Result<Re
     };
     node.state.flush().await?;
     node.log.purge(id)?;
-    restore::finish(node, parts, backup, (old.last.index, time_ms), Vec::new()).await
+    restore::finish(node, parts, backup, old.last.index, time_ms, Vec::new()).await
 }
 
 /// Applies an entry that a crash left in the log. Limits are tighter today, and the log does not say what the

@@ -97,8 +97,8 @@ pub(crate) fn restore_into<'a>(
                 shard_dirs::set_aside(dir.path(), id)?;
             }
         }
-        let node = begin(dir, (FIRST, incarnation), config, parts).await?;
-        let done = fill(&node, (config, parts), backup, later).await;
+        let node = begin(dir, FIRST, incarnation, config, parts).await?;
+        let done = fill(&node, config, parts, backup, later).await;
         node.close().await;
         let restored = done?;
         dir.restored()?;
@@ -110,7 +110,8 @@ pub(crate) fn restore_into<'a>(
 /// [`DataDir::restored`].
 pub(super) async fn begin(
     dir: &DataDir,
-    (shard, incarnation): (ShardId, [u8; 16]),
+    shard: ShardId,
+    incarnation: [u8; 16],
     config: &Config,
     parts: &Components,
 ) -> Result<Stopped, StartError> {
@@ -137,7 +138,8 @@ pub(super) fn peer_of(node: &Stopped, parts: &Components) -> Peer {
 
 async fn fill(
     node: &Stopped,
-    (config, parts): (&Config, &Components),
+    config: &Config,
+    parts: &Components,
     backup: BackupBytes,
     later: Option<Later<'_>>,
 ) -> Result<Restored, StartError> {
@@ -168,7 +170,7 @@ async fn fill(
                        restore to an earlier point, or from a later backup";
         return Err(StartError::Restore(problem.into()));
     }
-    finish(node, parts, backup, (index, time_ms), new_layout(node, &shards)?).await
+    finish(node, parts, backup, index, time_ms, new_layout(node, &shards)?).await
 }
 
 /// Makes the node the only member of its cluster. It has the former cluster's entries up to `index`.
@@ -176,7 +178,8 @@ pub(super) async fn finish(
     node: &Stopped,
     parts: &Components,
     backup: Summary,
-    (index, time_ms): (u64, u64),
+    index: u64,
+    time_ms: u64,
     then: Vec<Op>,
 ) -> Result<Restored, StartError> {
     let subject = format!("{}:{index}", hex(&backup.head.cluster_id));

@@ -56,10 +56,10 @@ pub(super) async fn restore_section(
     head: &Head,
 ) -> Result<Restored, StartError> {
     let dir = DataDir::open_to_restore(&shard_dirs::path(&config.data_dir, head.shard))?;
-    let node = begin(&dir, (head.shard, parts.random.id()), config, parts).await?;
+    let node = begin(&dir, head.shard, parts.random.id(), config, parts).await?;
     let filled = async {
         let section: Summary = sections.install(&node, parts, head).await?;
-        finish(&node, parts, section, (head.last.index, head.time_ms), Vec::new()).await
+        finish(&node, parts, section, head.last.index, head.time_ms, Vec::new()).await
     };
     let done = filled.await;
     node.close().await;

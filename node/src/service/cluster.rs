@@ -110,7 +110,7 @@ impl Service {
         let asked = membership.members.iter().map(async |Member { id, peer }| {
             let asked_ms = shard.as_ref().map_or_else(|| self.0.directory.now_ms(), now_ms);
             let asked_at = tokio::time::Instant::now();
-            let answer = self.ask(me, (*id, &peer.peer_addr)).await;
+            let answer = self.ask(me, *id, &peer.peer_addr).await;
             let answered_ms = asked_ms.saturating_add(asked_at.elapsed().as_millis() as u64);
             let replicas =
                 answer.inspect_err(|why| tracing::debug!("failed to get the status of {}: {why}", peer.name));
@@ -211,7 +211,7 @@ impl Service {
         done
     }
 
-    async fn ask(&self, me: &Me, (id, peer_addr): (u64, &str)) -> Result<Vec<ReplicaStatus>, String> {
+    async fn ask(&self, me: &Me, id: u64, peer_addr: &str) -> Result<Vec<ReplicaStatus>, String> {
         if id == me.node_id {
             let status = |shard: &Shard| shard.replica.status().map(Into::into).map_err(|e| e.to_string());
             return self.0.directory.replicas().iter().map(status).collect();

@@ -100,14 +100,13 @@ impl Service {
         to: &str,
     ) -> Result<(), CommandError> {
         let subject = format!("{id}: {from} to {to}");
-        self.administer(context, (Act::MoveShard, subject), self.0.directory.move_shard(id, from, to)).await
+        self.administer(context, Act::MoveShard, subject, self.0.directory.move_shard(id, from, to)).await
     }
 
     /// Pauses or resumes balancing.
     pub async fn set_balancing(&self, context: &Context, is_paused: bool) -> Result<(), CommandError> {
         let subject = if is_paused { "pause" } else { "resume" }.into();
-        self.administer(context, (Act::ChangeBalancing, subject), self.0.directory.set_paused(is_paused))
-            .await
+        self.administer(context, Act::ChangeBalancing, subject, self.0.directory.set_paused(is_paused)).await
     }
 
     /// Starts or stops moving all replicas off a node.
@@ -119,7 +118,7 @@ impl Service {
     ) -> Result<(), CommandError> {
         let subject = format!("{} {name}", if is_leaving { "vacate" } else { "keep" });
         let change = async { self.0.directory.set_leaving(name, is_leaving).await.map(drop) };
-        self.administer(context, (Act::ChangeBalancing, subject), change).await
+        self.administer(context, Act::ChangeBalancing, subject, change).await
     }
 
     /// Has a node found a data shard again, after the loss of all its replicas.
@@ -130,13 +129,14 @@ impl Service {
         name: &str,
     ) -> Result<(), CommandError> {
         let subject = format!("{id}: {name}");
-        self.administer(context, (Act::RefoundShard, subject), self.0.directory.refound(id, name)).await
+        self.administer(context, Act::RefoundShard, subject, self.0.directory.refound(id, name)).await
     }
 
     async fn administer(
         &self,
         context: &Context,
-        (act, subject): (Act, String),
+        act: Act,
+        subject: String,
         change: impl Future<Output = Result<(), CatalogueError>>,
     ) -> Result<(), CommandError> {
         self.query(context, [Need::Admin], |_| Ok(())).await?;

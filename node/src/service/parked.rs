@@ -67,7 +67,7 @@ impl Service {
                 group.last_failed_ms.max(peeked.failures.last().map_or(0, |it| it.time_ms));
             found.by_reason.len() < GROUPS_MAX
         };
-        let next = self.scan(context, (&parked(search), PAGE_MAX), count).await?;
+        let next = self.scan(context, &parked(search), PAGE_MAX, count).await?;
         Ok(Groups { next, ..found })
     }
 
@@ -84,7 +84,7 @@ impl Service {
             found += u64::from(takes_keys || !peeked.with_key);
             true
         };
-        let next = self.scan(context, (&parked(search), PAGE_MAX), count).await?;
+        let next = self.scan(context, &parked(search), PAGE_MAX, count).await?;
         Ok((found, next))
     }
 
@@ -110,7 +110,7 @@ impl Service {
             }
             ranges.len() < GROUPS_MAX
         };
-        let next = self.scan(context, (&search, PAGE_MAX), collect).await?;
+        let next = self.scan(context, &search, PAGE_MAX, collect).await?;
         let mut pending = Vec::new();
         for &(from_position, to_position) in &ranges {
             let command = Unpark {

@@ -155,7 +155,7 @@ impl Service {
         let service = self.clone();
         let context = context.clone();
         self.0.streams.spawn(async move {
-            let write = answer_in_order((&service, &context), &shard, &sequence, in_order, &answers);
+            let write = answer_in_order(&service, &context, &shard, &sequence, in_order, &answers);
             let read = session.read(batches, ordered);
             let ended = tokio::select! {
                 biased;
@@ -320,7 +320,8 @@ fn takes_room(batch: &Batch, last_seq: u64) -> bool {
 
 /// Answers batches in the order they were read. Returns what ends the stream, or nothing if all is answered.
 async fn answer_in_order<E>(
-    (service, context): (&Service, &Context),
+    service: &Service,
+    context: &Context,
     shard: &Shard,
     sequence: &Sequence,
     mut in_order: mpsc::Receiver<InOrder<E>>,

@@ -167,7 +167,7 @@ impl Service {
         }
         let next = match search.newest_first {
             true => self.scan_backwards(context, &search, collect).await?,
-            false => self.scan(context, (&search, count), collect).await?,
+            false => self.scan(context, &search, count, collect).await?,
         };
         permit?;
         Ok(Found { messages, next })
@@ -177,7 +177,8 @@ impl Service {
     pub(super) async fn scan(
         &self,
         context: &Context,
-        (search, mut page_size): (&Search, u32),
+        search: &Search,
+        mut page_size: u32,
         mut each: impl FnMut(Peeked, Message) -> bool,
     ) -> Result<u64, QueryError> {
         check_filter(search.selector.filter.as_ref())?;

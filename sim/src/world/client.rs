@@ -49,7 +49,7 @@ pub(crate) struct ClientHost {
 }
 
 impl ClientHost {
-    pub(super) fn new(id: usize, (nodes, places): (usize, usize), reach: Arc<Reach>, rng: Rng) -> Rc<Self> {
+    pub(super) fn new(id: usize, nodes: usize, places: usize, reach: Arc<Reach>, rng: Rng) -> Rc<Self> {
         Rc::new(ClientHost {
             id,
             nodes,

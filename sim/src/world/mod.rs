@@ -108,7 +108,7 @@ impl World {
         }
         let places = if options.nodes_move { 2 } else { 1 };
         for id in 0..options.clients {
-            let client = ClientHost::new(id, (options.nodes, places), Arc::clone(&reach), rng.fork());
+            let client = ClientHost::new(id, options.nodes, places, Arc::clone(&reach), rng.fork());
             world.clients.push(Rc::clone(&client));
             world.sim.host(client.name(), move || Rc::clone(&client).live());
         }

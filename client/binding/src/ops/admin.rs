@@ -107,7 +107,7 @@ pub(super) async fn run(
         Action::Seek(to) => json!(Big(subs.seek(&sub, to.into()).await?)),
         Action::UpdateQueue(changes) => update::queue(&state.client, &queue, &changes).await?.into(),
         Action::UpdateSubscription(changes) => {
-            update::subscription(&state.client, (&queue, &sub), &changes, &data).await?.into()
+            update::subscription(&state.client, &queue, &sub, &changes, &data).await?.into()
         }
         Action::Redrive => unparked(subs.redrive(&sub, &Selector::default(), 0).await?),
         Action::Unpark { which, discard: false, per_second } => {

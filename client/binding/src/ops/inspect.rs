@@ -35,14 +35,14 @@ pub(super) async fn run(
 ) -> Answer {
     let mut data = Vec::new();
     let value = match look {
-        Look::Settings => crate::update::current(&state.client, (&queue, &sub), &mut data).await?,
+        Look::Settings => crate::update::current(&state.client, &queue, &sub, &mut data).await?,
         Look::Status { id, wait_ms } => {
             let found = state.client.raw_queue(queue).wait_in(&sub, &id, wait_ms.0).await?;
             found.map(|found| status(&found, &mut data)).into()
         }
         Look::Parked { which, from } => {
             let which = which.selector(&given)?;
-            parked_page(&state.client, (&queue, &sub), &which, from.unwrap_or_default(), &mut data).await?
+            parked_page(&state.client, &queue, &sub, &which, from.unwrap_or_default(), &mut data).await?
         }
         Look::Log(page) => return log::read(&state, &queue, page).await,
     };
@@ -74,7 +74,8 @@ fn status(status: &MessageStatus, data: &mut Vec<u8>) -> Value {
 
 async fn parked_page(
     client: &Client,
-    (queue, sub): (&str, &str),
+    queue: &str,
+    sub: &str,
     which: &quorate_client::Selector,
     (from, among): Cursor,
     data: &mut Vec<u8>,

@@ -193,7 +193,7 @@ impl Faults {
                 progress.active.as_ref().map(|it| (it.fault, it.since)).zip(progress.struck.take())
             };
             let Some(((fault, since), (leader, sessions))) = begun else { continue };
-            if let Err(error) = self.recover(stage, (fault, since), leader, &sessions).await {
+            if let Err(error) = self.recover(stage, fault, since, leader, &sessions).await {
                 return error;
             }
             self.progress.lock().active = None;
@@ -203,7 +203,8 @@ impl Faults {
     async fn recover(
         &self,
         stage: &Stage,
-        (fault, since): (Fault, Instant),
+        fault: Fault,
+        since: Instant,
         leader: Option<usize>,
         sessions: &Sessions,
     ) -> io::Result<()> {

@@ -58,7 +58,7 @@ pub(crate) async fn run(Args { file, dry_run, options }: Args) -> Result<(), Fai
         use Action::{AddPartitions, CreateNamespace, CreatePartitionedQueue};
         matches!(step.action, CreateNamespace(_, true) | AddPartitions(_) | CreatePartitionedQueue(..))
     });
-    let applying = apply(&client, steps, &mut quotas, (dry_run, options.output));
+    let applying = apply(&client, steps, &mut quotas, dry_run, options.output);
     let applied = if adds_partitions { adding(&client, applying).await } else { applying.await };
     for (namespace, quotas) in quotas {
         let set = client.namespaces().update(&namespace, quotas, None).await;
@@ -77,7 +77,8 @@ async fn apply(
     client: &Client,
     steps: Vec<Step>,
     later: &mut Vec<(String, Quotas)>,
-    (dry_run, output): (bool, Format),
+    dry_run: bool,
+    output: Format,
 ) -> Result<(), Failure> {
     for Step { path, mut action, changes } in steps {
         let (subcommand, kind) = words(&action);

@@ -63,7 +63,7 @@ impl Secured {
         let cert = file(&format!("{stem}.crt"));
         let key = file(&format!("{stem}.key"));
         if !cert.exists() {
-            tls::sign(&self.certificates, (&stem, std::slice::from_ref(&config.name)), Some(&hosts), DAYS)?;
+            tls::sign(&self.certificates, &stem, std::slice::from_ref(&config.name), Some(&hosts), DAYS)?;
         }
         let identity = Identity { cert, key };
         config.tls = Some(config::Tls { identity, client_ca: None, peer_ca: file("ca.crt") });

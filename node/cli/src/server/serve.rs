@@ -86,7 +86,7 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     let recent = Arc::new(Recent { settings: settings.print() });
     let _watchdog = systemd::watchdog();
     let ended = loop {
-        let ended = serve(&config, &parts, (&amqp, &kafka), recent.clone(), &stop).await?;
+        let ended = serve(&config, &parts, &amqp, &kafka, recent.clone(), &stop).await?;
         if ended.as_ref().is_err_and(|why| rejoins(why, &config)) {
             once_let_go(async || DataDir::open(&config.data_dir).map(drop).map_err(StartError::from)).await?;
             continue;
@@ -133,7 +133,8 @@ fn warn_of_dev_directory(config: &Config) {
 async fn serve(
     config: &Config,
     parts: &Components,
-    (amqp, kafka): (&quorate_amqp::Config, &quorate_kafka::Config),
+    amqp: &quorate_amqp::Config,
+    kafka: &quorate_kafka::Config,
     recent: Arc<Recent>,
     stop: &NodeStop,
 ) -> Result<Result<(), Fatal>, Failure> {

@@ -222,7 +222,7 @@ pub(super) async fn find(
     let name = if name.is_empty() { "default" } else { name };
     listed.into_iter().find(|sub| sub.name == name).ok_or_else(|| {
         Failure::new(format!("subscription {name:?} does not exist"), "create the subscription first")
-            .because("UNKNOWN_SUBSCRIPTION", ("subscription", name))
+            .because("UNKNOWN_SUBSCRIPTION", "subscription", name)
     })
 }
 

@@ -95,7 +95,8 @@ pub(crate) fn first_text(entry: &KvEntry) -> Option<&str> {
 pub(crate) async fn load<T: prost::Message + Default>(
     service: &Service,
     context: &Context,
-    (kind, name): (&str, &str),
+    kind: &str,
+    name: &str,
 ) -> Result<(Place, T, u64), Fault> {
     let own = format!("{}{}/", prefix(kind), hashed(name));
     let mut found = (Place { prefix: own.clone(), ..Place::default() }, T::default());

@@ -83,7 +83,8 @@ pub async fn receive(
     caller: &Caller,
     (queue, subscription): (String, String),
     take: Ask,
-    (partitions, wait): (u32, Duration),
+    partitions: u32,
+    wait: Duration,
 ) -> Result<Result<Response, Vec<u32>>> {
     let path = format!("/internal/ready/{}/{}", escape(&queue), escape(&subscription));
     let look = caller.ask(Method::GET, path).with("interval_ms", partitions.max(INTERVAL_MS_MIN));

@@ -58,7 +58,8 @@ impl Selection<'_> {
 
 /// Calls `each` for the queues in order of name, until it returns false.
 pub async fn walk(
-    (caller, context): (&Caller, &Context),
+    caller: &Caller,
+    context: &Context,
     mut wanted: Selection<'_>,
     partial: Partial,
     each: &mut (dyn FnMut(Summary) -> bool + Send),
@@ -67,7 +68,7 @@ pub async fn walk(
         let (mut page, more) = page(caller, context, &wanted).await?;
         add_in_transit(caller, context, &mut page).await?;
         if split(context.namespace()).1.is_none() {
-            add_other_partitions((caller, context), &wanted.after, &mut page, partial).await?;
+            add_other_partitions(caller, context, &wanted.after, &mut page, partial).await?;
         }
         wanted.after = page.last().map_or(wanted.after, |last| last.name.clone());
         if !page.into_iter().all(&mut *each) || !more {
@@ -137,7 +138,8 @@ async fn add_in_transit(caller: &Caller, context: &Context, page: &mut [Summary]
 }
 
 async fn add_other_partitions(
-    (caller, context): (&Caller, &Context),
+    caller: &Caller,
+    context: &Context,
     after: &str,
     page: &mut [Summary],
     partial: Partial,
@@ -191,6 +193,6 @@ pub(super) async fn of_partition(
         true
     };
     let wanted = Selection { after, names: &|name| *name <= *last, at_once: usize::MAX };
-    walk((&caller, &caller.context), wanted, Partial::NO, &mut add).await?;
+    walk(&caller, &caller.context, wanted, Partial::NO, &mut add).await?;
     caller.large(&found)
 }

@@ -89,7 +89,8 @@ async fn list_consumers(caller: Caller, Query(After { after }): Query<After>) ->
         next.is_none()
     };
     summaries::walk(
-        (&caller, &caller.context),
+        &caller,
+        &caller.context,
         Selection::after(after.unwrap_or_default()),
         Partial::NO,
         &mut add,

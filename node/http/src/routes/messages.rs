@@ -68,7 +68,7 @@ struct Excerpt {
     truncated: bool,
 }
 
-fn excerpt((position, published_at_ms): (u64, u64), message: message::Message, body_bytes: usize) -> Excerpt {
+fn excerpt(position: u64, published_at_ms: u64, message: message::Message, body_bytes: usize) -> Excerpt {
     let truncated = message.body.len() < body_bytes;
     Excerpt { message: Message::new(position, published_at_ms, message), body_bytes, truncated }
 }
@@ -179,7 +179,7 @@ async fn search(
     };
     let found = caller.service().search(&caller.context, &search, query.count.unwrap_or(0), cut).await?;
     let shown = |((peeked, message), size): ((Peeked, _), _)| FoundMessage {
-        message: excerpt((peeked.position, peeked.published_at_ms), message, size),
+        message: excerpt(peeked.position, peeked.published_at_ms, message, size),
         progress: progress((&search.queue, &search.subscription), caller.partition(), peeked),
     };
     let messages = found.messages.into_iter().zip(sizes).map(shown).collect();
@@ -249,7 +249,7 @@ async fn show_message(
     let mut message = decode(stored.message)?;
     let body_bytes = message.body.len();
     shorten(&mut message.body, limit.max_body_bytes.unwrap_or(usize::MAX));
-    let message = excerpt((position, stored.published_at_ms), message, body_bytes);
+    let message = excerpt(position, stored.published_at_ms, message, body_bytes);
     caller.large(&MessageDetail { message, subscriptions })
 }
 

@@ -148,7 +148,7 @@ async fn list_queues(
         }
         sort != Sort::Name || queues.len() <= limit
     };
-    summaries::walk((&caller, &caller.context), wanted, partial, &mut add).await?;
+    summaries::walk(&caller, &caller.context, wanted, partial, &mut add).await?;
     keep_best(&mut queues);
     let more = queues.len() > limit;
     queues.truncate(limit);
@@ -238,7 +238,7 @@ async fn overview(caller: Caller, Query(partial): Query<Partial>) -> Result<Json
         all.totals = all.totals.plus(row(queue).stats);
         true
     };
-    summaries::walk((&caller, &caller.context), Selection::after(String::new()), partial, &mut add).await?;
+    summaries::walk(&caller, &caller.context, Selection::after(String::new()), partial, &mut add).await?;
     keep_worst(&mut all.attention);
     Ok(Json(all))
 }

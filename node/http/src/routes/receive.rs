@@ -113,7 +113,7 @@ async fn receive_from(
         Outcome::Partitioned(partitions) => partitions,
     };
     let take = caller.again().json(&json!({ "count": count, "lease_ms": lease_ms, "consumer": name }))?;
-    let polled = Box::pin(poll::receive(&caller, source, take, (partitions, Duration::from_millis(wait_ms))));
+    let polled = Box::pin(poll::receive(&caller, source, take, partitions, Duration::from_millis(wait_ms)));
     Ok(polled.await?.unwrap_or_else(|unavailable| {
         Json(Deliveries { messages: Vec::new(), unavailable_partitions: unless_default(unavailable) })
             .into_response()

@@ -147,13 +147,13 @@ pub fn reads(store: &impl Read, naive: &Naive) -> Same {
         for (sub_name, sub) in &queue.subs {
             let stat = uncompressed(read::stat(store, name.0, name.1, sub_name).map_err(failed)?);
             same(&format!("figures of {path}/{sub_name}"), &stat, &view::stat(queue, sub, naive))?;
-            attached(store, naive, (name, sub_name), sub)?;
-            peeks(store, naive, (name, sub_name), (queue, sub), None)?;
+            attached(store, naive, name, sub_name, sub)?;
+            peeks(store, naive, name, sub_name, queue, sub, None)?;
             for state in [State::Ready, State::Leased, State::Delayed, State::Retrying, State::Parked] {
-                peeks(store, naive, (name, sub_name), (queue, sub), Some(state))?;
+                peeks(store, naive, name, sub_name, queue, sub, Some(state))?;
             }
             held(store, naive, sub)?;
-            statuses(store, naive, (name, sub_name), (queue, sub))?;
+            statuses(store, naive, name, sub_name, (queue, sub))?;
         }
     }
     namespaces(store, naive)?;
@@ -174,7 +174,8 @@ pub fn reads(store: &impl Read, naive: &Naive) -> Same {
 fn statuses(
     store: &impl Read,
     naive: &Naive,
-    ((namespace, queue), name): ((&str, &str), &str),
+    (namespace, queue): (&str, &str),
+    name: &str,
     of: (&Queue, &Sub),
 ) -> Same {
     same("options", &read::sub_options(store, namespace, queue, name).map_err(failed)?, &of.1.options)?;
@@ -317,7 +318,8 @@ fn held(store: &impl Read, naive: &Naive, sub: &Sub) -> Same {
 fn attached(
     store: &impl Read,
     naive: &Naive,
-    ((namespace, queue), name): ((&str, &str), &str),
+    (namespace, queue): (&str, &str),
+    name: &str,
     sub: &Sub,
 ) -> Same {
     let listed = read::consumers_of(store, namespace, queue, name).map_err(failed)?;
@@ -459,8 +461,10 @@ fn log(store: &impl Read, (namespace, name): (&str, &str), queue: &Queue) -> Sam
 fn peeks(
     store: &impl Read,
     naive: &Naive,
-    ((namespace, name), sub_name): ((&str, &str), &str),
-    (queue, sub): (&Queue, &Sub),
+    (namespace, name): (&str, &str),
+    sub_name: &str,
+    queue: &Queue,
+    sub: &Sub,
     state: Option<State>,
 ) -> Same {
     // In pages, to try their seams too.
@@ -475,7 +479,7 @@ fn peeks(
         }
     }
     let what = format!("messages of {name}/{sub_name} in state {state:?}");
-    same(&what, &found, &view::peek(naive, (queue, sub), 0, state))
+    same(&what, &found, &view::peek(naive, queue, sub, 0, state))
 }
 
 fn exchanges(store: &impl Read, naive: &Naive) -> Same {

@@ -117,7 +117,7 @@ impl Naive {
                 };
             }
             let id = id.filter(|id| !one.is_published() || *id == one.from.0);
-            return id.map_or(Sent::Blocked(Blocked::NoQueue), |id| self.store(one, (id, &name), &messages));
+            return id.map_or(Sent::Blocked(Blocked::NoQueue), |id| self.store(one, id, &name, &messages));
         }
         let mut own = Unsent { only: Some(name.clone()), ..one.clone() };
         match id {
@@ -130,11 +130,11 @@ impl Naive {
         if one.is_stopped || self.outbox_of(&own).is_some() || waits_in(&own).is_some() {
             why = Blocked::Unspecified;
         } else if let Some(id) = id {
-            if rest.len() > 1 && !one.singly && self.store(one, (id, &name), rest) == Sent::Stored {
+            if rest.len() > 1 && !one.singly && self.store(one, id, &name, rest) == Sent::Stored {
                 return Sent::Stored;
             }
             loop {
-                match rest.first().map(|next| self.store(one, (id, &name), std::slice::from_ref(next))) {
+                match rest.first().map(|next| self.store(one, id, &name, std::slice::from_ref(next))) {
                     None => return Sent::Stored,
                     Some(Sent::Blocked(blocked)) => break why = blocked,
                     Some(_) => rest = &rest[1..],
@@ -148,7 +148,7 @@ impl Naive {
         Sent::HandedOn
     }
 
-    fn store(&mut self, one: &Unsent, (id, name): (u64, &str), messages: &[Message]) -> Sent {
+    fn store(&mut self, one: &Unsent, id: u64, name: &str, messages: &[Message]) -> Sent {
         let namespace = parts(&one.to).0;
         if one.is_published() && self.has_too_many_pending(id) {
             return Sent::Blocked(Blocked::Full);
@@ -164,6 +164,6 @@ impl Naive {
 
     /// Gives a dead letter to a queue, in an entry before version 6.
     pub(crate) fn store_or_drop(&mut self, one: &Unsent, name: &str, copy: &Message) -> Sent {
-        self.store(one, (0, name), std::slice::from_ref(copy))
+        self.store(one, 0, name, std::slice::from_ref(copy))
     }
 }

@@ -72,7 +72,8 @@ impl Sub {
 fn copy(
     stored: &Message,
     mut said: Vec<Header>,
-    (from, to): (&str, &str),
+    from: &str,
+    to: &str,
     is_first_version: bool,
 ) -> Option<message::Message> {
     let of = &stored.content;
@@ -127,10 +128,10 @@ impl Naive {
                     let message = &queue.messages[(position - 1 - queue.before) as usize];
                     let to = sub.forward.to(on);
                     let dead_letter = queue.declared.options.dead_letter.clone().filter(|_| to.is_empty());
-                    let first_version_copy = copy(message, said.clone(), (&sub.names.0, to), true);
+                    let first_version_copy = copy(message, said.clone(), &sub.names.0, to, true);
                     let (copy, owners, subscription) = match dead_letter {
                         None => (
-                            copy(message, said, (&sub.names.0, to), false),
+                            copy(message, said, &sub.names.0, to, false),
                             vec![sub.owner],
                             sub.names.1.clone(),
                         ),

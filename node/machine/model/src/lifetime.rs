@@ -101,7 +101,8 @@ impl Naive {
 
     pub(crate) fn check_role(
         &self,
-        (queue, sub): (u64, u32),
+        queue: u64,
+        sub: u32,
         own: Option<u64>,
         attach: &Attach,
     ) -> Result<(), Refusal> {

@@ -50,7 +50,7 @@ impl Naive {
         let credit = sub.credit(command.credit);
         let is_it = |row: &Consumer| row.namespace == space.id && row.session == command.session;
         let known = self.consumers.iter().find(|(_, row)| is_it(row)).map(|(id, _)| *id);
-        self.check_role((queue_id, sub_id), known, command)?;
+        self.check_role(queue_id, sub_id, known, command)?;
         fields::require(command.role() != Role::Exclusive || !is_partitioned, "role")?;
         if known.is_some_and(|id| (self.consumers[&id].queue, self.consumers[&id].sub) != (queue_id, sub_id))
         {

@@ -42,15 +42,15 @@ pub(crate) fn validate(op: &Op) -> Result<(), Refusal> {
             start(one.start.kind)
         }
         Op::UpdateSub(one) => {
-            of_sub(&one.namespace, &one.queue, ("name", &one.name))?;
+            of_sub(&one.namespace, &one.queue, "name", &one.name)?;
             fields::settings(&one.settings)?;
             filter(one.filter.as_ref())?;
             forward::check(&one.forward, &one.queue)
         }
-        Op::DeleteSub(one) => of_sub(&one.namespace, &one.queue, ("name", &one.name)),
-        Op::Pause(one) => of_sub(&one.namespace, &one.queue, ("name", &one.name)),
+        Op::DeleteSub(one) => of_sub(&one.namespace, &one.queue, "name", &one.name),
+        Op::Pause(one) => of_sub(&one.namespace, &one.queue, "name", &one.name),
         Op::Seek(one) => {
-            of_sub(&one.namespace, &one.queue, ("name", &one.name))?;
+            of_sub(&one.namespace, &one.queue, "name", &one.name)?;
             start(one.to.kind)
         }
         Op::Reschedule(one) => {
@@ -59,7 +59,7 @@ pub(crate) fn validate(op: &Op) -> Result<(), Refusal> {
             require(one.id.len() <= MESSAGE_ID_BYTES_MAX, "id")
         }
         Op::Unpark(one) => {
-            of_sub(&one.namespace, &one.queue, ("subscription", &one.subscription))?;
+            of_sub(&one.namespace, &one.queue, "subscription", &one.subscription)?;
             fields::action(one.action)?;
             let longest = one.selector.key.as_ref().map_or(0, |key| key.len());
             require(longest <= MESSAGE_KEY_BYTES_MAX, "selector")?;
@@ -94,7 +94,7 @@ fn of_sessions(op: &Op) -> Result<(), Refusal> {
             partitions::validate(op)
         }
         Op::Attach(one) => {
-            of_sub(&one.namespace, &one.queue, ("subscription", &one.subscription))?;
+            of_sub(&one.namespace, &one.queue, "subscription", &one.subscription)?;
             require((0..3).contains(&one.role), "role")?;
             fields::attach(one).map(drop)
         }
@@ -105,7 +105,7 @@ fn of_sessions(op: &Op) -> Result<(), Refusal> {
         }
         Op::DeclareQueue(one) => validate(&Op::CreateQueue(one.create.clone())),
         Op::SetSubOptions(one) => {
-            of_sub(&one.namespace, &one.queue, ("name", &one.name))?;
+            of_sub(&one.namespace, &one.queue, "name", &one.name)?;
             crate::limits::validate(&one.options)
         }
         Op::RenewQueue(one) => names(&one.namespace, &[("name", &one.name)]),
@@ -127,7 +127,7 @@ fn names(namespace: &str, given: &[(&'static str, &str)]) -> Result<(), Refusal>
     given.iter().try_for_each(|(field, name)| require(fields::is_queue_name(name), field))
 }
 
-fn of_sub(namespace: &str, queue: &str, (field, sub): (&'static str, &str)) -> Result<(), Refusal> {
+fn of_sub(namespace: &str, queue: &str, field: &'static str, sub: &str) -> Result<(), Refusal> {
     let sub = if sub.is_empty() { "default" } else { sub };
     names(namespace, &[("queue", queue)])?;
     require(fields::is_name(sub), field)
@@ -169,10 +169,10 @@ fn transact(one: &Transact) -> Result<(), Refusal> {
             Condition::Version(wanted) => fields::key(&wanted.key)?,
             Condition::Tail(wanted) => names("", &[("queue", &wanted.queue)])?,
             Condition::LengthBelow(wanted) => {
-                of_sub("", &wanted.queue, ("subscription", &wanted.subscription))?;
+                of_sub("", &wanted.queue, "subscription", &wanted.subscription)?;
             }
             Condition::Held(LeaseRange { queue, subscription, first_position, count, first_token }) => {
-                of_sub("", queue, ("subscription", subscription))?;
+                of_sub("", queue, "subscription", subscription)?;
                 let first_position = *first_position;
                 let count = *count;
                 let first_token = *first_token;
@@ -185,7 +185,7 @@ fn transact(one: &Transact) -> Result<(), Refusal> {
     }
     reasons(&one.reasons)?;
     for lease in &one.settle {
-        of_sub("", &lease.queue, ("subscription", &lease.subscription))?;
+        of_sub("", &lease.queue, "subscription", &lease.subscription)?;
         fields::range(&lease.range, &one.reasons)?;
     }
     for cancel in &one.cancel {
@@ -194,7 +194,7 @@ fn transact(one: &Transact) -> Result<(), Refusal> {
         require(cancel.id.len() <= MESSAGE_ID_BYTES_MAX, "id")?;
     }
     for parked in &one.take_parked {
-        of_sub("", &parked.queue, ("subscription", &parked.subscription))?;
+        of_sub("", &parked.queue, "subscription", &parked.subscription)?;
     }
     for publish in &one.publish {
         require(

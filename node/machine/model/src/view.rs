@@ -161,7 +161,7 @@ pub fn state_of(sub: &Sub, row: &Row) -> State {
 }
 
 /// What a peek with no bounds would find; without a state, all that are not done.
-pub fn peek(naive: &Naive, (queue, sub): (&Queue, &Sub), from: u64, state: Option<State>) -> Vec<Peeked> {
+pub fn peek(naive: &Naive, queue: &Queue, sub: &Sub, from: u64, state: Option<State>) -> Vec<Peeked> {
     let wanted = |row: &Peeked| state.map_or(row.state != State::Done, |state| state == row.state);
     let rows = sub.open().filter(|row| row.position >= from);
     rows.map(|row| peeked(naive, queue, sub, row)).filter(wanted).collect()

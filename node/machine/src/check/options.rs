@@ -43,7 +43,8 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
 pub(super) fn check_tenants(
     store: &impl Read,
     view: &mut View,
-    (id, sub): (SubId, &Sub),
+    id: SubId,
+    sub: &Sub,
     runs: &[Run],
 ) -> Result<(), String> {
     let mut counted: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
@@ -61,7 +62,7 @@ pub(super) fn check_tenants(
         let number = key::last_u64(&place).map_err(failed)?;
         let tenant: Tenant = row::decode(&place, value).map_err(failed)?;
         let all = key::throttled_of(id, number);
-        let is_limited = limits::reached(store, (id, sub), number).map_err(failed)?.is_some();
+        let is_limited = limits::reached(store, id, sub, number).map_err(failed)?.is_some();
         let first = store.first(&all, &all.end()).map_err(failed)?.filter(|_| !is_limited);
         let is_next = sub.is_rethrottling
             || tenant.next == first.as_ref().map_or(&[][..], |(row, _)| key::turn_of(row));
@@ -74,18 +75,14 @@ pub(super) fn check_tenants(
 }
 
 /// No consumer waits while the limits allow a delivery.
-pub(super) fn check_deliveries(
-    store: &impl Read,
-    (id, sub): (SubId, &Sub),
-    seen_end: u64,
-) -> Result<(), String> {
+pub(super) fn check_deliveries(store: &impl Read, id: SubId, sub: &Sub, seen_end: u64) -> Result<(), String> {
     if sub.paused || sub.waiting == 0 || sub.is_total() {
         return Ok(());
     }
     let is_whole = throttle::Tenants::of(store, id).map_err(failed)?.header.is_empty();
     let is_limited =
-        is_whole && limits::reached(store, (id, sub), WHOLE_SUBSCRIPTION).map_err(failed)?.is_some();
-    let next = throttle::next(store, (id, sub), seen_end).map_err(failed)?;
+        is_whole && limits::reached(store, id, sub, WHOLE_SUBSCRIPTION).map_err(failed)?.is_some();
+    let next = throttle::next(store, id, sub, seen_end).map_err(failed)?;
     ensure(is_limited || next.is_none_or(|run| run.goes_alone()), || {
         format!("{id:?}: {next:?} is within the limits while consumers wait")
     })

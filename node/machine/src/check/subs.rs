@@ -46,7 +46,7 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(),
     tokens(store, id, &sub, &runs)?;
     settled_order(store, id, &sub, &runs, seen_end)?;
     lanes::check(store, id, &sub, &runs)?;
-    super::options::check_tenants(store, view, (id, &sub), &runs)?;
+    super::options::check_tenants(store, view, id, &sub, &runs)?;
     if sub.unseen_from != 0 {
         let looking = store.get(&key::looking(id)).map_err(failed)?.is_some();
         let waits = view.queues[&id.queue].stable_end() < view.queues[&id.queue].next_position;
@@ -128,7 +128,7 @@ fn settled_order(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run], seen_end
         }
     }
     if sub.limits.is_some() {
-        return super::options::check_deliveries(store, (id, sub), seen_end);
+        return super::options::check_deliveries(store, id, sub, seen_end);
     }
     let attached = scan(store, &key::of_sub(Table::SubConsumer, SubId { sub: sub.seat, ..id }))?;
     if !sub.is_total() {

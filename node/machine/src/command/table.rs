@@ -180,7 +180,7 @@ operations! {
     /// Deletes a subscription and its progress.
     16 DeleteSub {
         reply: () = Reply::Done => (),
-        validate: validate::sub(&c.namespace, &c.queue, ("name", &c.name)),
+        validate: validate::sub(&c.namespace, &c.queue, "name", &c.name),
         precheck: Ok(()),
         apply: ops::delete_sub(tx, &c),
         weight: WHOLE_ENTRY,
@@ -190,7 +190,7 @@ operations! {
     /// Pauses or resumes a subscription.
     17 Pause {
         reply: () = Reply::Done => (),
-        validate: validate::sub(&c.namespace, &c.queue, ("name", &c.name)),
+        validate: validate::sub(&c.namespace, &c.queue, "name", &c.name),
         precheck: precheck::sub(store, &c.namespace, &c.queue, &c.name),
         apply: ops::pause(tx, &c),
         weight: SMALL,

@@ -125,7 +125,8 @@ impl Writer {
     /// Appends the block of the messages that were compressed last. `None` if one is malformed.
     pub(super) fn finish(
         &mut self,
-        (lengths, plain): (&[u32], &[u8]),
+        lengths: &[u32],
+        plain: &[u8],
         data_bytes: usize,
         out: &mut Vec<u8>,
     ) -> Option<()> {

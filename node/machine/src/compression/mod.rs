@@ -60,7 +60,7 @@ pub fn compress(setting: Compression, policy: Policy, lengths: &[u32], plain: &[
             let some = lengths.split_off(..block_messages(lengths, policy.block_bytes))?;
             let messages = rest.split_off(..total(some)).filter(|bytes| !bytes.is_empty())?;
             let data_bytes = writer.compress(messages)?;
-            writer.finish((some, messages), data_bytes, &mut out)?;
+            writer.finish(some, messages, data_bytes, &mut out)?;
         }
     }
     (!policy.must_shrink || out.len() <= plain.len() - plain.len() / 8).then(|| out.into())

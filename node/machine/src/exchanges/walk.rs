@@ -185,7 +185,7 @@ impl<'m> Walk<'m> {
             if is_routed || alternate.is_empty() {
                 continue;
             }
-            match self.owners.may_forward(&tx.rows, owner, (&name, &alternate))? {
+            match self.owners.may_forward(&tx.rows, owner, &name, &alternate)? {
                 true => drop(next.insert(alternate)),
                 false => self.has_met_stopped = true,
             }

@@ -105,7 +105,7 @@ fn admit<S: Store>(
     };
     let lengths = messages.whole_lengths();
     let lengths = if known.is_empty() { lengths } else { fresh(&lengths).into() };
-    check_room(tx, queue, (&lengths, messages.omitted()), messages.is_copy)?;
+    check_room(tx, queue, &lengths, messages.omitted(), messages.is_copy)?;
     if !lengths.is_empty() && !is_excepted(tx, queue, &lengths)? {
         ready_limit::check_room(tx, queue, || fresh(&messages.body_sizes()))?;
     }
@@ -172,7 +172,7 @@ impl Plan<'_> {
             // It would drop everything, itself included.
             if !is_oversized(tx, queue, lengths) {
                 ready_limit::make_room(tx, queue, count as u64)?;
-                make_room(tx, queue, (count as u64, messages.size() + u64::from(messages.omitted())))?;
+                make_room(tx, queue, count as u64, messages.size() + u64::from(messages.omitted()))?;
             }
             superseded.sort_unstable();
             sweep::after_publish(tx, queue, &superseded)?;

@@ -30,7 +30,7 @@ pub(super) fn cancel<S: Store>(tx: &mut Tx<'_, S>, namespace: &str, command: &Ca
     let queue = lookup::queue(&tx.rows, namespace, &command.queue)?;
     let named = (command.position, &*command.id);
     let found = match command.in_any_state {
-        true => unfinished(tx, queue, (&command.queue, named)),
+        true => unfinished(tx, queue, &command.queue, named),
         false => delayed(tx, queue, named),
     };
     match found {
@@ -65,7 +65,8 @@ pub(super) fn position_of<S: Store>(
 fn unfinished<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
-    (name, named): (&str, (u64, &str)),
+    name: &str,
+    named: (u64, &str),
 ) -> Result<(u64, Vec<(SubId, Run)>), Stop> {
     let position = position_of(tx, queue, named)?;
     let mut found = Vec::new();
@@ -94,7 +95,7 @@ pub(super) fn take_out<S: Store>(
     let lane = if may_park_key { lanes::lane_at(&tx.rows, sub.queue, position)? } else { 0 };
     tx.touch(sub);
     trace::note(tx, sub, &part, EventKind::Cancelled, "")?;
-    let_go(tx, sub, run, (position, position + 1), Why::Cancelled)?;
+    let_go(tx, sub, run, position, position + 1, Why::Cancelled)?;
     if lane != 0 {
         lanes::unpark(tx, LaneId { sub, lane })?;
     }

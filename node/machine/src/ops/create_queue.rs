@@ -27,7 +27,7 @@ pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) 
         if routes::of(&tx.rows, id)? != command.routes {
             return Err(Refusal::QueueExists(command.name.clone()).into());
         }
-        return again(tx, id, command, (queue_settings, resolved, filter));
+        return again(tx, id, command, queue_settings, resolved, filter);
     }
     forward::find(tx, namespace, &command.forward)?;
     let mut counts = *tx.namespace(namespace)?;
@@ -39,7 +39,7 @@ pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) 
     let mut ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
     ids.last_queue += 1;
     let id = QueueId { namespace, queue: ids.last_queue };
-    routes::set(tx, id, (&command.namespace, &command.name), &command.routes)?;
+    routes::set(tx, id, &command.namespace, &command.name, &command.routes)?;
     tx.put_message(&key::ids(), &ids)?;
     counts.queues += 1;
     counts.subscriptions += 1;
@@ -64,7 +64,7 @@ pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) 
         ..Queue::default()
     });
     let sub = add_sub(tx, id, Name::DEFAULT, resolved, filter, next_position)?;
-    forward::set(tx, sub, (&command.namespace, &command.name, Name::DEFAULT), &command.forward)?;
+    forward::set(tx, sub, &command.namespace, &command.name, Name::DEFAULT, &command.forward)?;
     Ok(Reply::QueueCreated { settings: resolved, created: true, created_at_ms, queue })
 }
 
@@ -73,7 +73,9 @@ fn again<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     command: &CreateQueue,
-    (queue, settings, filter): (QueueSettings, Settings, Option<&Filter>),
+    queue: QueueSettings,
+    settings: Settings,
+    filter: Option<&Filter>,
 ) -> Done {
     let other = || Refusal::QueueExists(command.name.clone());
     let Ok(sub) = lookup::sub(&tx.rows, id, Name::DEFAULT.as_str()) else { return Err(other().into()) };

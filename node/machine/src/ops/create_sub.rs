@@ -41,7 +41,7 @@ pub(crate) fn create_sub<S: Store>(tx: &mut Tx<'_, S>, command: &CreateSub) -> D
     quotas::check("subscriptions", counts.subscriptions + 1, counts.quotas().subscriptions)?;
     counts.subscriptions += 1;
     let sub = add_sub(tx, queue, name, resolved, filter, start)?;
-    forward::set(tx, sub, (&command.namespace, &command.queue, name), &command.forward)?;
+    forward::set(tx, sub, &command.namespace, &command.queue, name, &command.forward)?;
     begin_to_look(tx, sub)?;
     Ok(Reply::SubCreated { settings: resolved, created: true })
 }

@@ -26,7 +26,8 @@ const CYCLE: Sent = Sent::Dropped("it came from there");
 /// for lack of a route.
 pub(super) fn publish<S: Store>(
     tx: &mut Tx<'_, S>,
-    (of, number): (&Unsent, usize),
+    of: &Unsent,
+    number: usize,
     to: &DeadLetter,
     message: &Message,
     has_waited: bool,
@@ -48,7 +49,7 @@ pub(super) fn publish<S: Store>(
         |tx: &Tx<'_, S>, queue: &str| permits(tx, if to.exchange.is_empty() { queue } else { &to.exchange });
     if !keeps {
         let mut copies = Copies::of_dead_letter(tx, of.namespace, copy, working.len())?;
-        return store_or_drop(tx, &mut copies, (&working, &visited), until, permits);
+        return store_or_drop(tx, &mut copies, &working, &visited, until, permits);
     }
     if working.is_empty() && stopped.is_empty() && !has_waited && drops_unroutable(tx, of)? {
         return Ok(Sent::Dropped(Blocked::Unroutable.as_reason()));
@@ -127,7 +128,8 @@ fn spread<S: Store>(
 fn store_or_drop<S: Store>(
     tx: &mut Tx<'_, S>,
     copies: &mut Copies,
-    (targets, visited): (&[(String, QueueId)], &[String]),
+    targets: &[(String, QueueId)],
+    visited: &[String],
     until: u64,
     mut permits: impl FnMut(&Tx<'_, S>, &str) -> Result<bool, StoreError>,
 ) -> Result<Sent, StoreError> {

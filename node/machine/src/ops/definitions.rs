@@ -49,8 +49,10 @@ pub(super) fn of<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, name: &str) -> Resul
 pub(super) fn set_partitions<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
-    (namespace, name): (&str, &str),
-    (count, origin): (u32, u64),
+    namespace: &str,
+    name: &str,
+    count: u32,
+    origin: u64,
 ) -> Result<(), Stop> {
     let (namespace, own) = partitions::split(namespace);
     let namespace = namespace.into();
@@ -128,7 +130,7 @@ pub(super) fn adopt<S: Store>(
         super::create_queue(tx, &CreateQueue { namespace, name, settings, queue, ..CreateQueue::default() })?;
     }
     let (id, _) = lookup::whole_queue(&tx.rows, namespace, &name)?;
-    set_partitions(tx, id, (namespace, &name), (wanted.partitions, wanted.origin))?;
+    set_partitions(tx, id, namespace, &name, wanted.partitions, wanted.origin)?;
     if let Some(settings) = &wanted.log {
         super::log_queue::configure(tx, id, settings)?;
         if found.is_none() && own < Some(wanted.used_partitions) {
@@ -148,7 +150,7 @@ pub(super) fn adopt<S: Store>(
         let exists = old.iter().any(|old| old.name == sub.name);
         // A queue with priorities refuses an ordered subscription.
         tx.queue(id)?.settings.priorities &= exists || wanted.queue.priorities;
-        adopt_sub(tx, (namespace, &name), sub, exists)?;
+        adopt_sub(tx, namespace, &name, sub, exists)?;
     }
     // Last, because a change of retention deletes what no subscription needs.
     let plain = plain.into();
@@ -158,7 +160,8 @@ pub(super) fn adopt<S: Store>(
 
 fn adopt_sub<S: Store>(
     tx: &mut Tx<'_, S>,
-    (bound, queue): (&str, &str),
+    bound: &str,
+    queue: &str,
     wanted: SubDefinition,
     exists: bool,
 ) -> Result<(), Stop> {

@@ -81,7 +81,7 @@ pub(super) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, name: Name<'_>) 
     counts.subscriptions = counts.subscriptions.saturating_sub(held);
     counts.status_bytes = counts.status_bytes.saturating_sub(status_bytes);
     counts.queues = counts.queues.saturating_sub(1);
-    tombstone::keep(tx, &mut counts, id.namespace, name, (next_position, next_token))?;
+    tombstone::keep(tx, &mut counts, id.namespace, name, next_position, next_token)?;
     *tx.namespace(id.namespace)? = counts;
     tx.rows.insert(&key::garbage_queue(id), bytes::Bytes::new())?;
     for seat in seats {

@@ -110,7 +110,7 @@ pub(super) fn resume<S: Store>(
         true => tx.find_queue(of.source())?.is_some().then(|| of.source()),
         false => find(&tx.rows, of.namespace, &of.only)?,
     };
-    id.map_or(Ok(Sent::Blocked(Blocked::NoQueue)), |id| store(tx, copies, (of, id), &target.numbers))
+    id.map_or(Ok(Sent::Blocked(Blocked::NoQueue)), |id| store(tx, copies, of, id, &target.numbers))
 }
 
 /// Gives a queue its copies. Those that it cannot accept move to its own outbox.
@@ -134,11 +134,11 @@ pub(super) fn first_attempt<S: Store>(
         sent = Sent::Blocked(Blocked::Unspecified);
     } else if let Some(id) = id {
         let together = rest.len() > 1 && copies.go_together(rest);
-        if together && matches!(store(tx, copies, (of, id), rest)?, Sent::Stored) {
+        if together && matches!(store(tx, copies, of, id, rest)?, Sent::Stored) {
             return Ok(Sent::Stored);
         }
         while let [next, later @ ..] = rest {
-            sent = store(tx, copies, (of, id), &[*next])?;
+            sent = store(tx, copies, of, id, &[*next])?;
             if !matches!(sent, Sent::Stored) {
                 break;
             }
@@ -172,7 +172,8 @@ fn waiting_class<S: Store>(
 fn store<S: Store>(
     tx: &mut Tx<'_, S>,
     copies: &mut Copies,
-    (of, id): (&Unsent, QueueId),
+    of: &Unsent,
+    id: QueueId,
     numbers: &[u32],
 ) -> Result<Sent, StoreError> {
     // Blocking here passes the queue's backpressure on to the publishers of the exchange.

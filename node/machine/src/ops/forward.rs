@@ -211,7 +211,7 @@ impl Copier {
         let mut owners =
             if of.dead_letter.is_some() { Owners::of_topology(tx.version) } else { Owners::default() };
         let mut permits = |tx: &Tx<'_, S>, to: &str| {
-            let mut may = |owner| owners.may_forward(&tx.rows, owner, (&of.from_queue, to));
+            let mut may = |owner| owners.may_forward(&tx.rows, owner, &of.from_queue, to);
             Ok(may(of.owner.as_ref())? || successor.is_some() && may(successor)?)
         };
         if of.dead_letter.is_none() && !permits(tx, &of.to)? {
@@ -221,7 +221,7 @@ impl Copier {
         // Otherwise the copy would wait for compaction, which waits for the copy.
         tx.quota_allowance = crate::log::compact::copy_allowance(tx, of.source(), of.chunk)?;
         let sent = match &of.dead_letter {
-            Some(to) => dead_letter::publish(tx, (of, number), to, &message, has_waited, permits)?,
+            Some(to) => dead_letter::publish(tx, of, number, to, &message, has_waited, permits)?,
             None => forward_rule::publish(tx, of, of.first_position + number as u64, message)?,
         };
         tx.quota_allowance = 0;

@@ -31,7 +31,7 @@ pub(crate) fn create_log<S: Store>(tx: &mut Tx<'_, S>, command: &CreateLog) -> D
         configure(tx, id, settings)?;
         if *partitions > 1 {
             let partitions = *partitions;
-            set_count(tx, &PartitionQueue { create, partitions, ..PartitionQueue::default() }, (id, 0))?;
+            set_count(tx, &PartitionQueue { create, partitions, ..PartitionQueue::default() }, id, 0)?;
         }
         Ok(Reply::Done)
     })

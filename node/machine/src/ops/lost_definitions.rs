@@ -57,7 +57,7 @@ pub(super) fn take<S: Store>(
             definitions::adopt(tx, namespace, apply_change(own, sent))?;
             let answer =
                 Definition { known: row.defined, answers: number, ..definitions::of(tx, id, &name)? };
-            send_to(tx, (space, plain, row.own), &answer, 1).map(drop)
+            send_to(tx, space, plain, row.own, &answer, 1).map(drop)
         }
         _ => {
             if let Some((id, _)) = known.filter(|(_, row)| row.defined == sent.known) {

@@ -34,7 +34,7 @@ pub(crate) fn partition_queue<S: Store>(tx: &mut Tx<'_, S>, command: &PartitionQ
             Reply::Done if before != partitions => check_raise(tx, id, before, command)?,
             _ => {}
         }
-        set_count(tx, command, (id, before))?;
+        set_count(tx, command, id, before)?;
         Ok(reply)
     })
 }
@@ -43,11 +43,12 @@ pub(crate) fn partition_queue<S: Store>(tx: &mut Tx<'_, S>, command: &PartitionQ
 pub(super) fn set_count<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &PartitionQueue,
-    (id, before): (QueueId, u32),
+    id: QueueId,
+    before: u32,
 ) -> Result<(), Stop> {
     let PartitionQueue { ref create, partitions, lacks_partitions, .. } = *command;
     let targets_end = local_keys::on_count(tx, id, before, command)?;
-    definitions::set_partitions(tx, id, (&bind(&create.namespace, 0), &create.name), (partitions, id.queue))?;
+    definitions::set_partitions(tx, id, &bind(&create.namespace, 0), &create.name, partitions, id.queue)?;
     let mut definition = definitions::of(tx, id, &create.name)?;
     definition.used_partitions = definition.used_partitions.min(before);
     check(tx, id, &definition)?;
@@ -199,14 +200,16 @@ pub(super) fn send<S: Store>(
             definition.lost_below = numbers_from;
         }
     }
-    let number = send_to(tx, (id, namespace, 0), &definition, targets_end)?;
+    let number = send_to(tx, id, namespace, 0, &definition, targets_end)?;
     definitions::set_defined(tx, id, &definition.name, number)
 }
 
 /// Puts a definition in the outbox of the partition `source`, and returns its number.
 pub(super) fn send_to<S: Store>(
     tx: &mut Tx<'_, S>,
-    (id, namespace, source): (u32, &str, u32),
+    id: u32,
+    namespace: &str,
+    source: u32,
     definition: &Definition,
     targets_end: u32,
 ) -> Result<u64, Stop> {

@@ -178,16 +178,12 @@ impl Range {
                 continue;
             }
             let refusal = if never(start) { Refusal::NeverLeased } else { Refusal::StaleLease };
-            push(refused, (start, stop - start, self.token(start)), refusal);
+            push(refused, start, stop - start, self.token(start), refusal);
         }
     }
 }
 
-fn push(
-    refused: &mut Vec<NotSettled>,
-    (first_position, count, first_token): (u64, u64, u64),
-    refusal: Refusal,
-) {
+fn push(refused: &mut Vec<NotSettled>, first_position: u64, count: u64, first_token: u64, refusal: Refusal) {
     // The messages of a settle are fewer than SETTLE_MESSAGES_MAX.
     let count = count as u32;
     match refused.last_mut() {

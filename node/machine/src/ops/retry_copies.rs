@@ -81,7 +81,7 @@ fn drain<S: Store>(
             }
             done += usize::from(blocked == Blocked::Unspecified);
         }
-        outbox::remove(tx, outbox, (&Key::read(&place)?, of), done)?;
+        outbox::remove(tx, outbox, &Key::read(&place)?, of, done)?;
     }
     Ok(blocked)
 }

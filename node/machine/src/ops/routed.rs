@@ -37,7 +37,8 @@ struct Batch {
 pub(super) fn publish<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
-    (command, nth): (&Transact, u32),
+    command: &Transact,
+    nth: u32,
     bounds: &mut Bounds,
     done: &mut Transacted,
 ) -> Result<(), Stop> {

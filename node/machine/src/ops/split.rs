@@ -207,7 +207,8 @@ pub(super) fn pass_parcel<S: Store>(
 pub(super) fn pass_if_unknown<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,
-    (command, nth): (&Transact, u32),
+    command: &Transact,
+    nth: u32,
 ) -> Result<Option<Placed>, Stop> {
     let (_, Some(1..)) = partitions::split(&command.namespace) else { return Ok(None) };
     let PublishTo { queue, lengths, messages, attributes } = &command.publish[nth as usize];
@@ -242,7 +243,8 @@ pub(super) fn pass<S: Store>(
 pub(super) fn routed_to<S: Store>(
     tx: &Tx<'_, S>,
     id: u32,
-    (command, subject): (&Transact, &str),
+    command: &Transact,
+    subject: &str,
     owners: &mut Owners,
 ) -> Result<BTreeMap<String, Option<QueueId>>, Stop> {
     if command.routes.is_empty() {

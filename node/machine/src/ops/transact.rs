@@ -59,13 +59,13 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
         }
         let mut done = Transacted::default();
         for (nth, publish) in (0..).zip(&command.publish) {
-            if let Some(passed) = split::pass_if_unknown(tx, namespace, (command, nth))? {
+            if let Some(passed) = split::pass_if_unknown(tx, namespace, command, nth)? {
                 done.published.push(passed);
                 continue;
             }
             match publish.queue == EXCHANGES {
-                true => super::routed::publish(tx, namespace, (command, nth), &mut bounds, &mut done)?,
-                false => publish_to(tx, command, nth, publish, (&mut bounds, &mut done.published))?,
+                true => super::routed::publish(tx, namespace, command, nth, &mut bounds, &mut done)?,
+                false => publish_to(tx, command, nth, publish, &mut bounds, &mut done.published)?,
             }
         }
         for put in &command.put {
@@ -120,7 +120,7 @@ fn settle_all<S: Store>(tx: &mut Tx<'_, S>, command: &Transact, bounds: &Bounds)
             let consumer = require::holder(tx, *sub, range.first)?.ok_or_else(|| unmet(range.first))?;
             let report = command.reports.iter().find(|report| report.nth == nth);
             let tracked = match report {
-                Some(_) => status::tracked(tx, *sub, (range.first, range.end))?.pop(),
+                Some(_) => status::tracked(tx, *sub, range.first, range.end)?.pop(),
                 None => None,
             };
             let refused = settle::carry_out(tx, *sub, consumer, range, &command.reasons, &mut Vec::new())?;
@@ -165,12 +165,13 @@ fn publish_to<S: Store>(
     command: &Transact,
     nth: u32,
     publish: &PublishTo,
-    (bounds, published): (&mut Bounds, &mut Vec<Placed>),
+    bounds: &mut Bounds,
+    published: &mut Vec<Placed>,
 ) -> Result<(), Stop> {
     let PublishTo { queue, lengths, messages: bytes, attributes } = publish;
     let messages = Messages::new(lengths, bytes, *attributes, command.producer);
     if queue.is_empty() {
-        return route(tx, command, nth, messages, (bounds, published));
+        return route(tx, command, nth, messages, bounds, published);
     }
     let (id, _) = lookup::whole_queue(&tx.rows, &command.namespace, queue)?;
     let positions = append(tx, id, messages, bounds)?;
@@ -197,7 +198,8 @@ fn route<S: Store>(
     command: &Transact,
     nth: u32,
     messages: Messages<'_>,
-    (bounds, published): (&mut Bounds, &mut Vec<Placed>),
+    bounds: &mut Bounds,
+    published: &mut Vec<Placed>,
 ) -> Result<(), Stop> {
     let namespace = lookup::namespace(&tx.rows, &command.namespace)?;
     let mut known: BTreeMap<String, BTreeMap<String, Option<QueueId>>> = BTreeMap::new();
@@ -205,7 +207,7 @@ fn route<S: Store>(
     let mut owners = crate::owner::Owners::default();
     for (at, message) in messages.heads().enumerate() {
         if !known.contains_key(&message.subject) {
-            let found = split::routed_to(tx, namespace, (command, &message.subject), &mut owners)?;
+            let found = split::routed_to(tx, namespace, command, &message.subject, &mut owners)?;
             // To match their patterns is as much again as to read them.
             tx.rows.work(found.len() as u64);
             bounds.check(tx)?;
@@ -283,7 +285,7 @@ pub(super) fn committed<S: Store>(
     done: Transacted,
 ) -> Done {
     if let Some(acked_seq) = acked_seq {
-        receipts::keep(tx, (command.producer, command.seq), acked_seq, &done)?;
+        receipts::keep(tx, command.producer, command.seq, acked_seq, &done)?;
     }
     Ok(Reply::Transacted(done))
 }

@@ -29,7 +29,7 @@ pub(crate) fn update_queue<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateQueue) 
                        retention.bytes with a Kafka client";
         return Err(Refusal::Invalid { field: "retain", problem: problem.into() }.into());
     }
-    let has_other_routes = routes::set(tx, id, (&command.namespace, &command.name), &command.routes)?;
+    let has_other_routes = routes::set(tx, id, &command.namespace, &command.name, &command.routes)?;
     if before.retain != queue.retain {
         // What has left must not come back because the new bounds would keep it.
         garbage::sweep_unneeded(tx, id)?;

@@ -36,7 +36,7 @@ pub(crate) fn update_sub<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateSub) -> D
     if !forwards {
         forward::find(tx, id.queue.namespace, &command.forward)?;
         let name = Name::or_default("name", &command.name)?;
-        forward::set(tx, id, (&command.namespace, &command.queue, name), &command.forward)?;
+        forward::set(tx, id, &command.namespace, &command.queue, name, &command.forward)?;
     }
     match filter {
         Some(filter) => tx.put_message(&filter_key, filter)?,

@@ -189,7 +189,7 @@ pub fn explain(
         found.push(Obstacle::Paused { since_ms: sub.paused_ms });
     }
     consumers(store, id, &sub, &mut found)?;
-    found.extend(super::limited::obstacles(store, (id, &sub), stat.ready)?);
+    found.extend(super::limited::obstacles(store, id, &sub, stat.ready)?);
     found.extend(super::joins::obstacles(store, id.queue.namespace, queue)?);
     if stat.length == 0 && stat.unseen == 0 {
         found.push(Obstacle::Empty);

@@ -55,7 +55,7 @@ pub fn lease_part(
         }
         if from < to {
             let body = chunk::body(store, id, &chunk)?;
-            for (position, message) in (from..to).zip(chunk.kept_messages((store, &body), (from, to))?) {
+            for (position, message) in (from..to).zip(chunk.kept_messages(store, &body, from, to)?) {
                 let token = lease.first_token.saturating_add(position - lease.first_position);
                 messages.push(Leased { position, token, published_at_ms: chunk.published_at_ms(), message });
             }

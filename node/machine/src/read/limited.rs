@@ -15,7 +15,8 @@ const TENANTS_MAX: usize = 20;
 
 pub(super) fn obstacles(
     store: &impl Read,
-    (id, sub): (SubId, &Sub),
+    id: SubId,
+    sub: &Sub,
     ready: u64,
 ) -> Result<Vec<Obstacle>, StoreError> {
     let Some(limits) = sub.limits.filter(|_| ready > 0) else {
@@ -26,7 +27,7 @@ pub(super) fn obstacles(
     let header = tenants.header.clone();
     let mut add = |number, tenant, messages| {
         let header = header.clone();
-        found.extend(reached(store, (id, sub), number)?.map(|reached| match reached {
+        found.extend(reached(store, id, sub, number)?.map(|reached| match reached {
             Reached::Rate { until_ms } => Obstacle::RateLimit { header, tenant, until_ms, messages },
             Reached::Concurrency => {
                 Obstacle::ConcurrencyLimit { header, tenant, limit: limits.concurrency, messages }

@@ -113,7 +113,7 @@ pub fn log(store: &impl Read, namespace: &str, queue: &str) -> Result<LogInfo, R
 
 /// A page of a namespace's queues, as [`super::queues`] gives them.
 pub fn logs(store: &impl Read, namespace: &str, after: &str) -> Result<(Vec<LogInfo>, bool), ReadError> {
-    super::queues::page(store, namespace, (after, PAGE_MAX), |id, name| info(store, id, name))
+    super::queues::page(store, namespace, after, PAGE_MAX, |id, name| info(store, id, name))
 }
 
 fn info(store: &impl Read, id: QueueId, name: &str) -> Result<LogInfo, StoreError> {
@@ -157,7 +157,7 @@ pub(super) fn size(store: &impl Read, id: QueueId, row: &Queue) -> Result<Stat, 
         stat.first_position = chunk.first.max(base + start);
         stat.length = row.published_from(stat.first_position);
         stat.bytes = row.bytes_published.saturating_sub(chunk.bytes_up_to(stat.first_position));
-        stat.saved_bytes = super::stat::saved_bytes(row, (&chunk, stat.first_position), stat.bytes);
+        stat.saved_bytes = super::stat::saved_bytes(row, &chunk, stat.first_position, stat.bytes);
         stat.oldest_age_ms = now_ms(store)?.saturating_sub(chunk.published_at_ms());
     }
     Ok(stat)
@@ -215,7 +215,7 @@ pub fn records(
         let is_early = row.log.is_some() && hidden.info.time_ms < wanted.from_time_ms;
         at = match hidden.is_aborted || is_early {
             true => chunk.end(),
-            false => reading.add(store, id, (&chunk, &hidden), at.max(chunk.first))?,
+            false => reading.add(store, id, &chunk, &hidden, at.max(chunk.first))?,
         };
         if at < chunk.end() {
             break;
@@ -237,7 +237,8 @@ impl Reading {
         &mut self,
         store: &impl Read,
         id: QueueId,
-        (chunk, hidden): (&Chunk, &Hidden),
+        chunk: &Chunk,
+        hidden: &Hidden,
         mut at: u64,
     ) -> Result<u64, StoreError> {
         let mut body = None;

@@ -114,7 +114,8 @@ pub fn peek_where(
 /// One message without its bytes, unless the subscription is done with it.
 pub(super) fn unfinished(
     store: &impl Read,
-    (id, sub): (SubId, &Sub),
+    id: SubId,
+    sub: &Sub,
     position: u64,
 ) -> Result<Option<Peeked>, StoreError> {
     let stretch = stretch(store, id, sub, position, position + 1)?;

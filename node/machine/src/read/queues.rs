@@ -66,14 +66,15 @@ pub fn queues(
     after: &str,
     limit: u32,
 ) -> Result<(Vec<QueueInfo>, bool), ReadError> {
-    page(store, namespace, (after, limit), |id, name| info(store, namespace, id, name))
+    page(store, namespace, after, limit, |id, name| info(store, namespace, id, name))
 }
 
 /// A page of a namespace's queues, each as `read` describes it.
 pub(super) fn page<T>(
     store: &impl Read,
     namespace: &str,
-    (after, limit): (&str, u32),
+    after: &str,
+    limit: u32,
     read: impl Fn(QueueId, &str) -> Result<T, StoreError>,
 ) -> Result<(Vec<T>, bool), ReadError> {
     let namespace = lookup::namespace(store, namespace)?;

@@ -80,10 +80,7 @@ pub(super) fn count(store: &impl Read, id: SubId, queue: &Queue, sub: &Sub) -> R
         0 => (0, 0),
         first => {
             let chunk = chunk::holding(store, id.queue, first)?;
-            (
-                now_ms(store)?.saturating_sub(chunk.published_at_ms()),
-                saved_bytes(queue, (&chunk, first), bytes),
-            )
+            (now_ms(store)?.saturating_sub(chunk.published_at_ms()), saved_bytes(queue, &chunk, first, bytes))
         }
     };
     let ready = in_tail + sub.returned + sub.queued - sub.queued_parked;
@@ -111,7 +108,7 @@ pub(super) fn count(store: &impl Read, id: SubId, queue: &Queue, sub: &Sub) -> R
 
 /// What compression saves of so many bytes, which lie between the position `first` in `chunk` and the end of
 /// the queue. If that range has gaps, they count with its average ratio.
-pub(super) fn saved_bytes(queue: &Queue, (chunk, first): (&Chunk, u64), bytes: u64) -> u64 {
+pub(super) fn saved_bytes(queue: &Queue, chunk: &Chunk, first: u64, bytes: u64) -> u64 {
     let all = queue.bytes_published.saturating_sub(chunk.bytes_up_to(first));
     let saved = queue.bytes_saved.saturating_sub(chunk.saved_up_to(first)).min(all);
     (u128::from(saved) * u128::from(bytes.min(all)) / u128::from(all.max(1))) as u64

@@ -55,7 +55,7 @@ pub fn status(
     let (at, _, sub) = find(store, namespace, queue, sub)?;
     let latest = row::get_u64(store, &key::message_id(at.queue, id_of(id)))?;
     if let Some(position) = latest
-        && let Some(message) = peek::unfinished(store, (at, &sub), position)?
+        && let Some(message) = peek::unfinished(store, at, &sub, position)?
     {
         let said: Failures = row::get(store, &key::failures(at, position))?.unwrap_or_default();
         return Ok(Some(Status { message, progress: said.progress, finished: None }));

@@ -39,7 +39,7 @@ pub fn summaries(
     after: &str,
     limit: u32,
 ) -> Result<(Vec<QueueSummary>, bool), ReadError> {
-    page(store, namespace, (after, limit), |id, name| {
+    page(store, namespace, after, limit, |id, name| {
         let queue = queue_row(store, id)?;
         let subs = lookup::subs(store, id)?.into_iter().map(|(name, sub)| {
             let row = sub_row(store, sub)?;

@@ -51,9 +51,9 @@ pub fn warnings(store: &impl Read, namespace: &str, queue: &str) -> Result<Vec<W
                 if matches!(quorate_terms::partitions::split(namespace).1, None | Some(0)) {
                     found.insert(Warning::NoTarget(names.0, names.1));
                 }
-            } else if !owners.may_forward(store, rule.owner.as_ref(), (queue, to))? {
+            } else if !owners.may_forward(store, rule.owner.as_ref(), queue, to)? {
                 found.insert(Warning::RuleStopped(names.0, names.1));
-            } else if leads_to(store, id.namespace, (to, queue), &mut left)? {
+            } else if leads_to(store, id.namespace, to, queue, &mut left)? {
                 found.insert(Warning::Cycle(names.0, names.1));
             }
         }
@@ -64,7 +64,7 @@ pub fn warnings(store: &impl Read, namespace: &str, queue: &str) -> Result<Vec<W
             found.insert(Warning::RouteStopped(route));
         }
     }
-    found.extend(of_topology(store, (namespace, queue), id)?);
+    found.extend(of_topology(store, namespace, queue, id)?);
     let all = key::of_queue(Table::Outbox, id);
     let mut from = key::of_queue(Table::Outbox, id);
     let mut blocked = BTreeMap::new();
@@ -88,7 +88,8 @@ pub fn warnings(store: &impl Read, namespace: &str, queue: &str) -> Result<Vec<W
 
 fn of_topology(
     store: &impl Read,
-    (namespace, queue): (&str, &str),
+    namespace: &str,
+    queue: &str,
     id: QueueId,
 ) -> Result<Vec<Warning>, ReadError> {
     let mut found = Vec::new();
@@ -105,7 +106,7 @@ fn of_topology(
     if let Some(DeadLetter { exchange, routing_key }) = options.dead_letter
         // Without both, each message names its own queue.
         && let Some(to) = Some(exchange.clone()).filter(|name| !name.is_empty()).or(routing_key)
-        && !Owners::of_topology(versions::active(store)?).may_forward(store, owner.as_ref(), (queue, &to))?
+        && !Owners::of_topology(versions::active(store)?).may_forward(store, owner.as_ref(), queue, &to)?
     {
         found.push(Warning::DeadLetterStopped(exchange));
     }
@@ -128,7 +129,8 @@ pub fn forwarded_from(store: &impl Read, namespace: &str, queue: &str) -> Result
 fn leads_to(
     store: &impl Read,
     namespace: u32,
-    (from, goal): (&str, &str),
+    from: &str,
+    goal: &str,
     left: &mut usize,
 ) -> Result<bool, StoreError> {
     let mut seen = BTreeSet::new();

@@ -168,7 +168,7 @@ fn deal<S: Store>(
         let served = preferred.map_or_else(|| next_waiting(&tx.rows, id, turn, some), Ok)?;
         for consumer in served.into_iter().take(some as usize) {
             let take = tx.consumer(consumer)?.free().min(share).min(left);
-            let given = hand_out(tx, id, consumer, take, (tail, &mut *room))?;
+            let given = hand_out(tx, id, consumer, take, tail, &mut *room)?;
             if given > 0 {
                 tx.sub(id)?.last_served = consumer;
             }
@@ -221,7 +221,7 @@ fn deal_suspects<S: Store>(tx: &mut Tx<'_, S>, id: SubId, room: &mut Allowance) 
         if !room.is_left(tx) {
             return Ok(true);
         }
-        lease_ready(tx, id, consumer, (&run, 1), room)?;
+        lease_ready(tx, id, consumer, &run, 1, room)?;
         tx.sub(id)?.last_served = consumer;
     }
     Ok(false)
@@ -318,7 +318,8 @@ fn hand_out<S: Store>(
     id: SubId,
     consumer: u64,
     mut take: u64,
-    (tail, room): (u64, &mut Allowance),
+    tail: u64,
+    room: &mut Allowance,
 ) -> Result<u64, StoreError> {
     let wanted = take;
     while take > 0 && room.is_left(tx) && tx.consumer(consumer)?.free() > 0 {
@@ -332,7 +333,7 @@ fn hand_out<S: Store>(
             Some(run) => {
                 let most =
                     if sub.is_keyed() { take.min(room.count(tx, rows_per_message(true))) } else { take };
-                lease_ready(tx, id, consumer, (&run, most), room)?.count
+                lease_ready(tx, id, consumer, &run, most, room)?.count
             }
             None => lease_new(tx, id, consumer, take.min(tail.saturating_sub(sub.cursor)), room)?.count,
         };
@@ -368,9 +369,9 @@ fn in_order<S: Store>(
                 if tx.consumer(active)?.outstanding > 0 {
                     break;
                 }
-                lease_ready(tx, id, active, (&run, 1), room)?
+                lease_ready(tx, id, active, &run, 1, room)?
             }
-            Some(run) if run.state == State::Ready => lease_ready(tx, id, active, (&run, free), room)?,
+            Some(run) if run.state == State::Ready => lease_ready(tx, id, active, &run, free, room)?,
             Some(Run { state: State::Retrying { .. }, .. }) if planted(Bug::OrderLostOnRetry) => {
                 next = run.map_or(next, |run| run.end());
                 continue;
@@ -391,14 +392,11 @@ fn within_bytes<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     consumer: u64,
-    (first, count): (u64, u64),
+    first: u64,
+    count: u64,
 ) -> Result<u64, StoreError> {
     let left = tx.consumer(consumer)?.free_bytes();
-    if planted(Bug::CreditIgnored) {
-        Ok(count)
-    } else {
-        count_until(&tx.rows, id.queue, (first, count), left)
-    }
+    if planted(Bug::CreditIgnored) { Ok(count) } else { count_until(&tx.rows, id.queue, first, count, left) }
 }
 
 /// Leases up to `most` messages from the front of a ready run.
@@ -406,10 +404,11 @@ fn lease_ready<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     consumer: u64,
-    (run, most): (&Run, u64),
+    run: &Run,
+    most: u64,
     room: &mut Allowance,
 ) -> Result<Run, StoreError> {
-    let end = run.first + within_bytes(tx, id, consumer, (run.first, run.count.min(most)))?;
+    let end = run.first + within_bytes(tx, id, consumer, run.first, run.count.min(most))?;
     let part = runs::take(tx, id, run, run.first, end)?;
     lease(tx, id, consumer, part, room)
 }
@@ -426,7 +425,7 @@ fn lease_new<S: Store>(
         return Err(StoreError(format!("{id:?} has a nonzero ready counter but no ready message")));
     }
     let first = tx.sub(id)?.cursor;
-    let count = within_bytes(tx, id, consumer, (first, count))?;
+    let count = within_bytes(tx, id, consumer, first, count)?;
     tx.sub(id)?.cursor += count;
     // A message in the tail has no key, or the order asks for none.
     room.none_yet = false;

@@ -22,7 +22,8 @@ use crate::{lookup, outbox, quotas};
 pub(crate) fn check_room<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
-    (lengths, shared): (&[u32], u32),
+    lengths: &[u32],
+    shared: u32,
     is_copy: bool,
 ) -> Result<(), Stop> {
     let more = lengths.iter().copied().map(u64::from).sum::<u64>().saturating_sub(shared.into());
@@ -149,7 +150,8 @@ fn judge(
 pub(crate) fn make_room<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
-    (published, bytes): (u64, u64),
+    published: u64,
+    bytes: u64,
 ) -> Result<(), StoreError> {
     if !is_limited(tx, queue)? {
         return Ok(());

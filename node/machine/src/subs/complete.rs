@@ -43,7 +43,7 @@ pub(crate) fn drop_part<S: Store>(
     if let Some((consumer, lease)) = run.part(from, to).lease(sub) {
         tx.effects.push(Effect::Revoked { consumer, lease });
     }
-    let_go(tx, sub, run, (from, to), Why::Dropped)?;
+    let_go(tx, sub, run, from, to, Why::Dropped)?;
     tx.touch(sub);
     Ok(())
 }
@@ -53,7 +53,8 @@ pub(crate) fn let_go<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     run: &Run,
-    (from, to): (u64, u64),
+    from: u64,
+    to: u64,
     why: Why,
 ) -> Result<(), StoreError> {
     take_out(tx, sub, run, (from, to))?;

@@ -69,14 +69,14 @@ fn expire_waiting<S: Store>(
         match next {
             Some((_, last)) if last == parked => {}
             Some((first, last)) => {
-                expire_stretch(tx, sub, run, (first, position), last)?;
+                expire_stretch(tx, sub, run, first, position, last)?;
                 next = Some((position, parked));
             }
             None => next = Some((position, parked)),
         }
     }
     match next {
-        Some((first, parked)) => expire_stretch(tx, sub, run, (first, to), parked),
+        Some((first, parked)) => expire_stretch(tx, sub, run, first, to, parked),
         None => Ok(()),
     }
 }
@@ -85,7 +85,8 @@ fn expire_stretch<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     run: &Run,
-    (from, to): (u64, u64),
+    from: u64,
+    to: u64,
     parked: bool,
 ) -> Result<(), StoreError> {
     if !parked {

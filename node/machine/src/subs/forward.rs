@@ -46,7 +46,9 @@ pub(crate) fn of(rows: &impl Read, id: SubId) -> Result<Forward, StoreError> {
 pub(crate) fn set<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
-    (namespace, queue, subscription): (&str, &str, Name<'_>),
+    namespace: &str,
+    queue: &str,
+    subscription: Name<'_>,
     rules: &Forward,
 ) -> Result<(), StoreError> {
     let some = *rules != Forward::default();

@@ -26,7 +26,8 @@ pub(crate) enum Reached {
 /// Why a tenant gets no message now.
 pub(crate) fn reached(
     rows: &impl Read,
-    (id, sub): (SubId, &Sub),
+    id: SubId,
+    sub: &Sub,
     tenant: u64,
 ) -> Result<Option<Reached>, StoreError> {
     let Some(limits) = sub.limits else { return Ok(None) };
@@ -127,7 +128,7 @@ pub(super) fn refresh<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         let all = key::throttled_of(id, number);
         let mut next = Bytes::new();
         if tenant.throttled > 0
-            && reached(&tx.rows, (id, &sub), number)?.is_none()
+            && reached(&tx.rows, id, &sub, number)?.is_none()
             && let Some((first, _)) = tx.rows.first(&all, &all.end())?
         {
             next = Bytes::copy_from_slice(key::turn_of(&first));

@@ -177,7 +177,8 @@ pub(crate) fn superseded(
     rows: &impl Read,
     queue: QueueId,
     chunk: &Chunk,
-    (from, to): (u64, u64),
+    from: u64,
+    to: u64,
 ) -> Result<Vec<u64>, StoreError> {
     let mut found = Vec::new();
     if chunk.has_key_hashes() {

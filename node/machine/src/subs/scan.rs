@@ -80,7 +80,7 @@ fn look_as_far_as_there_is_room<S: Store>(
             return tx.rows.insert(&key::looking(id), Bytes::new());
         }
         let to = chunk.end().min(at + tx.room_in(id)?);
-        look(tx, id, chunk, body, (at, to), &[])?;
+        look(tx, id, chunk, body, at, to, &[])?;
         at = to;
     }
     Ok(())
@@ -102,7 +102,8 @@ fn look<S: Store>(
     id: SubId,
     chunk: &Chunk,
     body: &Body,
-    (from, to): (u64, u64),
+    from: u64,
+    to: u64,
     superseded: &[u64],
 ) -> Result<(), StoreError> {
     end_tail(tx, id, from)?;
@@ -282,7 +283,7 @@ fn look_at_part<S: Store>(
         if seen || chunk.has_key_hashes() || !hidden.is_empty() { tx.room_in(id)? } else { chunk.count() };
     let to = chunk.end().min(from + room);
     let superseded = match hidden.is_empty() {
-        true => retain::superseded(&tx.rows, id.queue, chunk, (from, to))?,
+        true => retain::superseded(&tx.rows, id.queue, chunk, from, to)?,
         false => (from..to).filter(|position| hidden.contains(*position)).collect(),
     };
     let sub = tx.sub(id)?;
@@ -292,7 +293,7 @@ fn look_at_part<S: Store>(
         // Only a filter asks for what is in them.
         let filtered = tx.sub(id)?.filtered;
         let body = if filtered { chunk::body(&tx.rows, id.queue, chunk)? } else { Body::default() };
-        look(tx, id, chunk, &body, (from, to), &superseded)?;
+        look(tx, id, chunk, &body, from, to, &superseded)?;
     }
     Ok(to)
 }

@@ -54,7 +54,8 @@ pub(crate) fn supersede<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, id: u128) 
 pub(crate) fn tracked<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
-    (mut from, to): (u64, u64),
+    mut from: u64,
+    to: u64,
 ) -> Result<Vec<(u64, u128, u64)>, StoreError> {
     let mut found = Vec::new();
     while from < to && tx.sub(sub)?.keep_status_ms != 0 {
@@ -73,7 +74,7 @@ pub(super) fn finish<S: Store>(
     run: &Run,
     outcome: EventKind,
 ) -> Result<(), StoreError> {
-    for (position, id, published_at_ms) in tracked(tx, sub, (run.first, run.end()))? {
+    for (position, id, published_at_ms) in tracked(tx, sub, run.first, run.end())? {
         let said = if run.noted { row::get(&tx.rows, &key::failures(sub, position))? } else { None };
         let Failures { failures, progress, .. } = said.unwrap_or_default();
         let outcome = if planted(Bug::CancelledShownAsDone) { EventKind::Acknowledged } else { outcome };
@@ -98,7 +99,7 @@ pub(super) fn finish<S: Store>(
 
 /// Wakes those who wait for these messages.
 pub(super) fn changed<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<(), StoreError> {
-    let ids = tracked(tx, sub, (run.first, run.end()))?;
+    let ids = tracked(tx, sub, run.first, run.end())?;
     tx.effects.extend(ids.into_iter().map(|(_, id, _)| Effect::StatusChanged { id: id as u64 }));
     Ok(())
 }

@@ -242,7 +242,7 @@ pub(crate) fn sweep<S: Store>(
             // Looking through a whole chunk could use up every tick before it drops anything.
             let from = from.max(chunk.first);
             let to = if tx.version >= JOINS { chunk.end().min(from + LOOKUP_MESSAGES) } else { chunk.end() };
-            let superseded = retain::superseded(&tx.rows, queue, &chunk, (from, to))?;
+            let superseded = retain::superseded(&tx.rows, queue, &chunk, from, to)?;
             left = drop_superseded(tx, queue, &superseded, until)?.or(Some(to));
         }
         *at = Some(left.map_or(next, |left| key::chunk(queue, left)));

@@ -32,17 +32,16 @@ pub(super) fn deal<S: Store>(
     loop {
         let sub = *tx.sub(id)?;
         let is_whole = tenants.header.is_empty();
-        if sub.waiting == 0
-            || is_whole && limits::reached(&tx.rows, (id, &sub), WHOLE_SUBSCRIPTION)?.is_some()
+        if sub.waiting == 0 || is_whole && limits::reached(&tx.rows, id, &sub, WHOLE_SUBSCRIPTION)?.is_some()
         {
             return Ok(false);
         }
-        let Some(run) = next(&tx.rows, (id, &sub), tail)? else { return Ok(false) };
+        let Some(run) = next(&tx.rows, id, &sub, tail)? else { return Ok(false) };
         if !room.is_left(tx) {
             return Ok(true);
         }
         let tenant = if run.tenant == 0 { tenants.at(&tx.rows, run.first)? } else { run.tenant };
-        if !is_whole && limits::reached(&tx.rows, (id, &sub), tenant)?.is_some() {
+        if !is_whole && limits::reached(&tx.rows, id, &sub, tenant)?.is_some() {
             let mut end = run.first + 1;
             let most = run.end().min(run.first + room.count(tx, 1));
             while end < most && room.is_left(tx) && tenants.at(&tx.rows, end)? == tenant {
@@ -53,7 +52,7 @@ pub(super) fn deal<S: Store>(
             runs::place(tx, id, Run { tenant, ..part })?;
             room.none_yet = false;
         } else {
-            let Some(consumer) = taker(tx, (id, &sub), &run)? else { return Ok(false) };
+            let Some(consumer) = taker(tx, id, &sub, &run)? else { return Ok(false) };
             let part = take(tx, id, &run, run.first + 1)?;
             limits::spend(tx, id, tenant)?;
             lease(tx, id, consumer, Run { tenant: if is_whole { 0 } else { tenant }, ..part }, room)?;
@@ -82,7 +81,7 @@ pub(super) fn reset<S: Store>(
 }
 
 /// The first ready run that is not known to be over a limit. That of the tail has no row.
-pub(crate) fn next(rows: &impl Read, (id, sub): (SubId, &Sub), tail: u64) -> Result<Option<Run>, StoreError> {
+pub(crate) fn next(rows: &impl Read, id: SubId, sub: &Sub, tail: u64) -> Result<Option<Run>, StoreError> {
     let first_in = |table| {
         let all = key::of_sub(table, id);
         Ok::<_, StoreError>(rows.first(&all, &all.end())?.map(|(row, _)| row))
@@ -113,11 +112,7 @@ fn take<S: Store>(tx: &mut Tx<'_, S>, id: SubId, run: &Run, end: u64) -> Result<
 }
 
 /// The consumer whose turn it is, if it can have this message.
-fn taker<S: Store>(
-    tx: &mut Tx<'_, S>,
-    (id, sub): (SubId, &Sub),
-    run: &Run,
-) -> Result<Option<u64>, StoreError> {
+fn taker<S: Store>(tx: &mut Tx<'_, S>, id: SubId, sub: &Sub, run: &Run) -> Result<Option<u64>, StoreError> {
     let turn = (sub.last_served, None);
     let candidates = if sub.is_total() {
         let attached = key::of_sub(Table::SubConsumer, SubId { sub: sub.seat, ..id });

@@ -331,8 +331,10 @@ impl Chunk {
     /// The same of the messages `from..to`, which are copied in one piece.
     pub(crate) fn kept_messages(
         &self,
-        (store, body): (&impl Read, &Body),
-        (from, to): (u64, u64),
+        store: &impl Read,
+        body: &Body,
+        from: u64,
+        to: u64,
     ) -> Result<Vec<Bytes>, StoreError> {
         let begin = self.offset(from);
         let piece = apart(body, body.plain_cached(store, begin..self.offset(to))?);
@@ -394,7 +396,8 @@ pub(crate) fn bytes_of(rows: &impl Read, queue: QueueId, from: u64, to: u64) -> 
 pub(crate) fn count_until(
     rows: &impl Read,
     queue: QueueId,
-    (first, count): (u64, u64),
+    first: u64,
+    count: u64,
     bytes: u64,
 ) -> Result<u64, StoreError> {
     let enough = |count| Ok::<_, StoreError>(bytes_of(rows, queue, first, first + count)? >= bytes);
@@ -479,7 +482,7 @@ mod tests {
         let is_part = |position| {
             let kept = chunk.kept_message(&body, position).expect("a message");
             assert_eq!(kept, chunk.head(&body, position).expect("a message"));
-            let together = chunk.kept_messages((&store, &body), (position, position + 1));
+            let together = chunk.kept_messages(&store, &body, position, position + 1);
             assert_eq!(together.expect("a message"), std::slice::from_ref(&kept));
             body.stored().as_ptr_range().contains(&kept.as_ptr())
         };

@@ -25,7 +25,8 @@ pub(crate) fn queue(namespace_name: &str, field: &'static str, name: &str) -> Re
 pub(crate) fn sub(
     namespace_name: &str,
     queue_name: &str,
-    (field, name): (&'static str, &str),
+    field: &'static str,
+    name: &str,
 ) -> Result<(), Refusal> {
     queue(namespace_name, "queue", queue_name)?;
     Name::or_default(field, name).map(drop)

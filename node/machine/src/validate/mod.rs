@@ -76,7 +76,7 @@ pub(crate) fn create_sub(command: &CreateSub) -> Result<(), Refusal> {
 }
 
 pub(crate) fn update_sub(command: &UpdateSub) -> Result<(), Refusal> {
-    sub(&command.namespace, &command.queue, ("name", &command.name))?;
+    sub(&command.namespace, &command.queue, "name", &command.name)?;
     settings::resolve(&command.settings)?;
     filter::check(command.filter.as_ref())?;
     forward::check(&command.forward, &command.queue)
@@ -100,7 +100,7 @@ pub(crate) fn open_producer(command: &OpenProducer) -> Result<(), Refusal> {
 }
 
 pub(crate) fn attach(command: &Attach) -> Result<(), Refusal> {
-    sub(&command.namespace, &command.queue, ("subscription", &command.subscription))?;
+    sub(&command.namespace, &command.queue, "subscription", &command.subscription)?;
     field::known::<crate::command::Role>("role", command.role)?;
     SessionName::of(&command.session)?;
     at_most("name", command.name.len() as u64, CONSUMER_LABEL_BYTES_MAX as u64, "bytes")?;
@@ -119,7 +119,7 @@ pub(crate) fn reschedule(command: &Reschedule) -> Result<(), Refusal> {
 }
 
 pub(crate) fn unpark(command: &Unpark) -> Result<(), Refusal> {
-    sub(&command.namespace, &command.queue, ("subscription", &command.subscription))?;
+    sub(&command.namespace, &command.queue, "subscription", &command.subscription)?;
     if !matches!(Action::try_from(command.action), Ok(Action::Redrive | Action::Discard)) {
         return invalid("action", "unknown value");
     }
@@ -135,7 +135,7 @@ pub(crate) fn unpark(command: &Unpark) -> Result<(), Refusal> {
 }
 
 pub(crate) fn seek(command: &Seek) -> Result<(), Refusal> {
-    sub(&command.namespace, &command.queue, ("name", &command.name))?;
+    sub(&command.namespace, &command.queue, "name", &command.name)?;
     start(&command.to)
 }
 

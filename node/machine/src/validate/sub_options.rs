@@ -6,7 +6,7 @@ use crate::limits::{NAME_BYTES_MAX, RATE_MAX, RATE_PERIOD_MS_MAX, TTL_MS_MAX};
 use crate::reply::Refusal;
 
 pub(crate) fn set_sub_options(command: &SetSubOptions) -> Result<(), Refusal> {
-    sub(&command.namespace, &command.queue, ("name", &command.name))?;
+    sub(&command.namespace, &command.queue, "name", &command.name)?;
     let SubOptions { keep_status_ms, rate, rate_period_ms, burst, max_concurrency, ref limit_per } =
         command.options;
     at_most("keep_status_ms", keep_status_ms, TTL_MS_MAX, "ms")?;

@@ -245,7 +245,7 @@ impl Input {
         match self {
             Input::Create { queue, spoilt, retain } => subs::create_queue(naive, *queue, *spoilt, *retain),
             Input::UpdateQueue { queue, ttl_ms, priorities, revision, retain } => {
-                subs::update_queue(naive, *queue, (*ttl_ms, *priorities), *retain, *revision)
+                subs::update_queue(naive, *queue, *ttl_ms, *priorities, *retain, *revision)
             }
             Input::Delete { queue } => {
                 Op::DeleteQueue(DeleteQueue { namespace, name: QUEUES[*queue].into() })

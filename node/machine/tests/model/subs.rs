@@ -127,7 +127,8 @@ fn routes(queue: usize) -> Vec<String> {
 pub fn update_queue(
     naive: &Naive,
     queue: usize,
-    (ttl_ms, priorities): (u64, bool),
+    ttl_ms: u64,
+    priorities: bool,
     drawn: Drawn,
     revision: Revision,
 ) -> Op {

@@ -21,7 +21,7 @@ fn limited(max_length: u64, max_bytes: u64, on_full: OnFull) -> World {
     world(queue, QueueOptions { ready_limit, ..QueueOptions::default() })
 }
 
-fn attach(world: &mut World, name: u8, credit: u32, (priority, discards): (i32, bool)) -> Attached {
+fn attach(world: &mut World, name: u8, credit: u32, priority: i32, discards: bool) -> Attached {
     let attach = Attach {
         queue: "jobs".into(),
         session: holder(name),
@@ -113,8 +113,8 @@ fn single_active_consumer_gets_all_deliveries_until_it_disconnects() {
 #[test]
 fn low_priority_consumer_gets_messages_only_when_the_others_reach_their_prefetch_limit() {
     let world = &mut world(QueueSettings::default(), QueueOptions::default());
-    let low = attach(world, 1, 9, (-1, false));
-    attach(world, 2, 3, (0, false));
+    let low = attach(world, 1, 9, -1, false);
+    attach(world, 2, 3, 0, false);
     world.publish(&["x"; 4]);
     let of_low: Vec<_> = world.got().into_iter().filter(|one| one.consumer == low.consumer).collect();
     assert_eq!(positions(&of_low), [4]);
@@ -124,7 +124,7 @@ fn low_priority_consumer_gets_messages_only_when_the_others_reach_their_prefetch
 fn consumer_discard_option_deletes_rejected_messages_instead_of_parking_them() {
     for (discards, left) in [(true, 0), (false, 1)] {
         let world = &mut world(QueueSettings::default(), QueueOptions::default());
-        attach(world, 1, 1, (0, discards));
+        attach(world, 1, 1, 0, discards);
         world.publish(&["x"]);
         world.settle_one(world.got()[0], Outcome::Park);
         assert_eq!(world.stat().parked, left);

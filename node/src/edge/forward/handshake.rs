@@ -33,7 +33,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The follower's side. `user` is the one that the client's certificate names.
 pub(super) async fn request(
     io: &mut BoxedIo,
-    (protocol, leader): (Protocol, MemberId),
+    protocol: Protocol,
+    leader: MemberId,
     user: Option<&str>,
 ) -> io::Result<()> {
     let user = user.unwrap_or_default().as_bytes();
@@ -126,7 +127,7 @@ mod tests {
         let server = Guarded::new(Box::new(server), slot, HTTP2_PREFACE_BYTES);
         let mut follower: BoxedIo = Box::new(follower);
         let (asked, accepted) = tokio::join!(
-            request(&mut follower, (Protocol::Http, leader), user),
+            request(&mut follower, Protocol::Http, leader, user),
             accept(server, Some(ME), clients)
         );
         assert_eq!(asked.is_ok(), accepted.is_ok());

@@ -140,7 +140,7 @@ impl Forwarder {
         // A slot without a call counts as idle, and could be evicted during the handshake.
         let _call = slot.call();
         let mut io = self.0.peers.connect(leader.peer_addr.clone()).await?;
-        handshake::request(&mut io, (self.1, id), connection.user.as_deref()).await?;
+        handshake::request(&mut io, self.1, id, connection.user.as_deref()).await?;
         Link::over(io, slot, id).await
     }
 }

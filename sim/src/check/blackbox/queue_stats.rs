@@ -41,7 +41,7 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
         let stored = below(&stored_surely, op.invoked)..=below(&stored_maybe, returned);
         let done = below(&done_surely, op.invoked)..=below(&done_maybe, returned);
         let length = stored.start().saturating_sub(*done.end())..=stored.end().saturating_sub(*done.start());
-        judge(op, stat, (stored, length), report);
+        judge(op, stat, stored, length, report);
     }
 }
 
@@ -49,7 +49,8 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
 pub(super) fn judge(
     op: &Op<'_>,
     stat: &QueueStat,
-    (stored, length): (RangeInclusive<u64>, RangeInclusive<u64>),
+    stored: RangeInclusive<u64>,
+    length: RangeInclusive<u64>,
     report: &mut Report,
 ) {
     let (Some(name), Some((_, at, _))) = (queue_of(op.call), op.returned) else { return };

@@ -45,7 +45,7 @@ pub(super) fn check(past: &Past<'_>, report: &mut Report) {
                     let begun = past.ops.values().take_while(|op| op.invoked < returned);
                     let most = begun.map(|op| copies_max(op, queue, queues.len() as u64)).sum();
                     // Any message may have expired.
-                    queue_stats::judge(op, stat, (last..=most, 0..=stat.last_position), report);
+                    queue_stats::judge(op, stat, last..=most, 0..=stat.last_position, report);
                 }
                 _ => {}
             }

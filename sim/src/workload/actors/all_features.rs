@@ -45,7 +45,7 @@ pub(super) async fn run(cx: Cx, plan: EverythingPlan, mut rng: Rng) {
         // What a call answers stands in the history.
         match rng.below(40) {
             0 if cx.shared.plan.layout.partitions > 0 && rng.percent(30) => drop(raise(&cx, queue).await),
-            0 | 1 => drop(create(&cx, &mut rng, (queue, other)).await),
+            0 | 1 => drop(create(&cx, &mut rng, queue, other).await),
             2 if rng.percent(20) => drop(simple::delete_queue(&cx, queue).await),
             2..=4 => {
                 let name = some_sub(&mut rng);
@@ -78,7 +78,7 @@ pub(super) async fn run(cx: Cx, plan: EverythingPlan, mut rng: Rng) {
                 let to = if rng.percent(30) { queue } else { other };
                 let which = which(&mut rng);
                 let patience = Duration::from_millis(rng.magnitude(5, 5000));
-                drop(move_parked::call(&cx, (queue, some_sub(&mut rng)), to, which, patience).await);
+                drop(move_parked::call(&cx, queue, some_sub(&mut rng), to, which, patience).await);
             }
             17..=19 => {
                 let which = which(&mut rng);
@@ -124,7 +124,7 @@ fn id(rng: &mut Rng) -> String {
 }
 
 /// `other`: the queue that its default subscription may forward to.
-async fn create(cx: &Cx, rng: &mut Rng, (queue, other): (&str, &str)) -> Result<(), Answer> {
+async fn create(cx: &Cx, rng: &mut Rng, queue: &str, other: &str) -> Result<(), Answer> {
     let priorities = rng.percent(30);
     let default_subscription = match priorities {
         true => SubscriptionSettings::default(),

@@ -11,7 +11,8 @@ use crate::workload::context::Cx;
 /// Does it, or forgets it half way.
 pub(crate) async fn call(
     cx: &Cx,
-    (queue, name): (&str, &str),
+    queue: &str,
+    name: &str,
     to: &str,
     which: Selector,
     patience: Duration,

@@ -63,7 +63,8 @@ impl BindingSpec {
         binding(
             vhost,
             &self.source,
-            (&self.destination, self.destination_type == Destination::Exchange),
+            &self.destination,
+            self.destination_type == Destination::Exchange,
             &self.routing_key,
             &self.arguments,
         )

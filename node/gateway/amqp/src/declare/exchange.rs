@@ -103,7 +103,8 @@ impl ExchangeSpec {
 pub(crate) fn binding(
     vhost: &Vhost,
     source: &str,
-    (target, to_exchange): (&str, bool),
+    target: &str,
+    to_exchange: bool,
     key: &str,
     arguments: &Arguments,
 ) -> Result<Binding> {

@@ -102,7 +102,7 @@ async fn look(caller: &Caller, context: &Context, name: &str) -> Result<(Group, 
     {
         return Ok(found);
     }
-    let (place, group, _) = ledger::load(caller.service(), context, (KIND, name)).await?;
+    let (place, group, _) = ledger::load(caller.service(), context, KIND, name).await?;
     Ok(of(&Live::new(
         name,
         group,
@@ -274,14 +274,15 @@ async fn delete_one(caller: &Caller, name: &str) -> Result<(), Fault> {
     service.catch_up(&context).await?;
     for topic in &group.shared {
         let identity = group.created.get(topic).map(|it| &it.identity[..]);
-        share::unsubscribe(service, &context, (name, topic), identity).await?;
+        share::unsubscribe(service, &context, name, topic, identity).await?;
     }
     let prefix = offsets::committed(name);
     offsets::write(
         service,
         &context,
         &offsets::read(service, &context, &prefix).await?,
-        (None, Some(&prefix)),
+        None,
+        Some(&prefix),
         &[fence],
     )
     .await?;

@@ -61,7 +61,7 @@ async fn expire(gateway: &Arc<Shared>, context: &Context, name: &str) -> Result<
             false => has_others = true,
         }
     }
-    offsets::write(service, context, &expired, (None, Some(&prefix)), &[fence]).await?;
+    offsets::write(service, context, &expired, None, Some(&prefix), &[fence]).await?;
     let delete = |live: &mut Live| {
         if is_idle(live) && !has_others && live.group.configs.is_empty() {
             live.delete();

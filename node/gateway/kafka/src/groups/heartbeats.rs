@@ -187,7 +187,7 @@ async fn subscribe(
     with(&caller.gateway, context, group, announce).await?;
     let mut created = Vec::new();
     for topic in missing {
-        match share::subscribe(service, context, (group, topic), configs).await {
+        match share::subscribe(service, context, group, topic, configs).await {
             Ok(true) => {
                 let found = service.sub_identity(context, topic, &share::subscription(group));
                 created.extend(found.map(|(_, it)| (topic.clone(), Created { identity: it.into() })));

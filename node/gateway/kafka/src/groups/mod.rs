@@ -139,7 +139,7 @@ async fn load(gateway: &Shared, context: &Context, name: &str, known: Option<Hel
         Some(held) => held,
         None => {
             service.catch_up(context).await?;
-            let (place, group, _) = ledger::load::<state::Group>(service, context, (KIND, name)).await?;
+            let (place, group, _) = ledger::load::<state::Group>(service, context, KIND, name).await?;
             let permit = share
                 .try_acquire(OVERHEAD_BYTES + group.encoded_len())
                 .ok_or(Code::CoordinatorLoadInProgress)?;

@@ -67,7 +67,8 @@ impl Offset {
     pub(crate) fn new(
         topic: &str,
         partition: i32,
-        (offset, leader_epoch): (i64, i32),
+        offset: i64,
+        leader_epoch: i32,
         metadata: Option<&StrBytes>,
     ) -> Self {
         let metadata = metadata.map(ToString::to_string).unwrap_or_default();
@@ -126,7 +127,8 @@ pub(super) async fn write(
     service: &Service,
     context: &Context,
     offsets: &[Offset],
-    (to, from): (Option<&str>, Option<&str>),
+    to: Option<&str>,
+    from: Option<&str>,
     fences: &[Fence],
 ) -> Result<(), Fault> {
     let quota_use = if from.is_some() { QuotaUse::Exempt } else { QuotaUse::Reserve };
@@ -154,7 +156,8 @@ pub(super) async fn write(
 /// code of each.
 pub(crate) async fn store(
     caller: &Caller,
-    (group, by): (&str, Committer<'_>),
+    group: &str,
+    by: Committer<'_>,
     offsets: Vec<Offset>,
     transaction: Option<(i64, Fence)>,
 ) -> Result<Vec<i16>, Fault> {
@@ -203,7 +206,7 @@ pub(crate) async fn store(
         let (_, fence) = with(&caller.gateway, &context, group, |live| live.check_commit(by)).await?;
         let fences = Vec::from_iter(transaction.iter().map(|it| it.1.clone()).chain([fence]));
         attempts += 1;
-        match write(service, &context, &valid, (Some(&prefix), None), &fences).await {
+        match write(service, &context, &valid, Some(&prefix), None, &fences).await {
             Err(fault) if fault.is_conflict() && attempts < ATTEMPTS_MAX => {}
             done => return done.map(|()| codes),
         }
@@ -245,7 +248,7 @@ pub(crate) async fn resolve(
             *offset = later;
         }
     }
-    write(service, context, &offsets, (commits.then_some(&to), Some(&from)), &[fence]).await
+    write(service, context, &offsets, commits.then_some(&to), Some(&from), &[fence]).await
 }
 
 /// The code of each offset, or the same for all.
@@ -265,7 +268,8 @@ async fn store_request(caller: &Caller, request: &OffsetCommitRequest) -> Result
             Offset::new(
                 &topic.name,
                 it.partition_index,
-                (it.committed_offset, it.committed_leader_epoch),
+                it.committed_offset,
+                it.committed_leader_epoch,
                 it.committed_metadata.as_ref(),
             )
         }));
@@ -273,7 +277,7 @@ async fn store_request(caller: &Caller, request: &OffsetCommitRequest) -> Result
     let generation = request.generation_id_or_member_epoch;
     let instance = request.group_instance_id.as_deref();
     let by = Committer { generation, member: &request.member_id, instance, is_transactional: false };
-    store(caller, (&request.group_id, by), offsets, None).await
+    store(caller, &request.group_id, by, offsets, None).await
 }
 
 pub(crate) async fn commit(caller: &Caller, request: OffsetCommitRequest) -> OffsetCommitResponse {
@@ -334,7 +338,7 @@ async fn find(
         let offset = known
             .remove(&key)
             .filter(|_| code == 0)
-            .unwrap_or_else(|| Offset::new(&key.0, key.1, (-1, -1), None));
+            .unwrap_or_else(|| Offset::new(&key.0, key.1, -1, -1, None));
         found.entry(key.0).or_default().push((offset, code));
     }
     let answers = found.values_mut().flatten().filter(|(_, code)| *code == 0);
@@ -356,7 +360,7 @@ macro_rules! fetch_group {
         let code = found.code();
         // Version 1 has no place for an error but the partitions.
         let failed = wanted.iter().flatten().filter(|_| $caller.version < 2).map(|(topic, all)| {
-            ((*topic).to_owned(), all.iter().map(|it| (Offset::new("", *it, (-1, -1), None), code)).collect())
+            ((*topic).to_owned(), all.iter().map(|it| (Offset::new("", *it, -1, -1, None), code)).collect())
         });
         let partition = |(it, error_code): (Offset, i16)| {
             build!($partition {
@@ -436,7 +440,7 @@ pub(crate) async fn delete(caller: &Caller, request: OffsetDeleteRequest) -> Off
             offsets.extend(
                 indexes()
                     .filter(|_| error_code == 0)
-                    .map(|it| Offset::new(&topic.name, it, (-1, -1), None))
+                    .map(|it| Offset::new(&topic.name, it, -1, -1, None))
                     .map(|it| (it.key(""), it)),
             );
             let partitions = indexes()
@@ -450,7 +454,8 @@ pub(crate) async fn delete(caller: &Caller, request: OffsetDeleteRequest) -> Off
             service,
             &context,
             &Vec::from_iter(offsets.into_values()),
-            (None, Some(&committed(group))),
+            None,
+            Some(&committed(group)),
             &[fence],
         )
         .await?;

@@ -143,7 +143,7 @@ fn read_all(caller: &Caller, request: &FetchRequest, sources: &[Source]) -> (Fet
             let wanted = Wanted { bytes_max, needs_one: bytes == 0, is_committed, ..Wanted::default() };
             let source = source.as_ref().map_err(Clone::clone);
             let read = source
-                .and_then(|(context, _)| read(caller, (context, &topic.topic), one, wanted, &mut gap_reads));
+                .and_then(|(context, _)| read(caller, context, &topic.topic, one, wanted, &mut gap_reads));
             let read = read.map_err(Fault::of_read);
             let partition_index = one.partition;
             let error_code = read.code();
@@ -172,7 +172,8 @@ fn read_all(caller: &Caller, request: &FetchRequest, sources: &[Source]) -> (Fet
 
 fn read(
     caller: &Caller,
-    (context, topic): (&Context, &str),
+    context: &Context,
+    topic: &str,
     asked: &FetchPartition,
     wanted: Wanted,
     gap_reads: &mut usize,

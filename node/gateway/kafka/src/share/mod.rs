@@ -73,7 +73,8 @@ pub(crate) fn is_subscribed(service: &Service, context: &Context, group: &str, t
 pub(crate) async fn subscribe(
     service: &Service,
     context: &Context,
-    (group, topic): (&str, &str),
+    group: &str,
+    topic: &str,
     configs: &[LogConfig],
 ) -> Result<bool, Fault> {
     let name = subscription(group);
@@ -103,7 +104,8 @@ pub(crate) async fn subscribe(
 pub(crate) async fn unsubscribe(
     service: &Service,
     context: &Context,
-    (group, topic): (&str, &str),
+    group: &str,
+    topic: &str,
     identity: Option<&[u64]>,
 ) -> Result<(), Fault> {
     let name = subscription(group);
@@ -121,7 +123,8 @@ pub(crate) async fn unsubscribe(
 /// Takes the session out of its connection for one request.
 async fn enter(
     caller: &Caller,
-    (group, member): (Option<&GroupId>, Option<&StrBytes>),
+    group: Option<&GroupId>,
+    member: Option<&StrBytes>,
     epoch: i32,
     partitions: usize,
 ) -> Result<Session, Fault> {
@@ -235,7 +238,7 @@ impl Session {
                     source
                         .as_ref()
                         .map_err(Clone::clone)?
-                        .acquire(caller, (&self.member, count), room, leases)
+                        .acquire(caller, &self.member, count, room, leases)
                         .await
                 };
                 if let Some(acquired) = acquired.await.transpose() {
@@ -283,8 +286,7 @@ pub(crate) async fn fetch(caller: &Caller, request: ShareFetchRequest) -> ShareF
     let epoch = request.share_session_epoch;
     let mut acks = acks!(request);
     let mut session =
-        match enter(caller, (request.group_id.as_ref(), request.member_id.as_ref()), epoch, acks.len()).await
-        {
+        match enter(caller, request.group_id.as_ref(), request.member_id.as_ref(), epoch, acks.len()).await {
             Ok(session) => session,
             Err(fault) => {
                 return build!(ShareFetchResponse {
@@ -341,7 +343,7 @@ pub(crate) async fn acknowledge(
             .filter(|it| *it != OPENS)
             .ok_or(Code::InvalidShareSessionEpoch)?;
         let mut session =
-            enter(caller, (request.group_id.as_ref(), request.member_id.as_ref()), epoch, acks.len()).await?;
+            enter(caller, request.group_id.as_ref(), request.member_id.as_ref(), epoch, acks.len()).await?;
         let results = session.acknowledge(caller, acks).await;
         leave(caller, session, epoch).await;
         Ok::<_, Fault>(results)

@@ -85,7 +85,8 @@ impl Source {
     pub(super) async fn acquire(
         &self,
         caller: &Caller,
-        (member, count): (&str, u32),
+        member: &str,
+        count: u32,
         (bytes, needs_one): (usize, bool),
         leases: &mut Leases,
     ) -> Result<Option<Acquired>, Fault> {
@@ -104,7 +105,7 @@ impl Source {
             return Ok(None);
         }
         let leased = Noted::default();
-        let encode = encoder(&self.log, (bytes, needs_one), Arc::clone(&leased));
+        let encode = encoder(&self.log, bytes, needs_one, Arc::clone(&leased));
         let name = member.chars().filter(char::is_ascii_graphic).take(64).collect();
         let wanted = Receive {
             queue,
@@ -223,7 +224,7 @@ impl Source {
 /// The position, token, attempt and remaining time of each lease, and how many of them fit the response.
 type Noted = Arc<Mutex<(Vec<(u64, u64, u32, u64)>, usize)>>;
 
-fn encoder(log: &LogInfo, (bytes, needs_one): (usize, bool), noted: Noted) -> Encode {
+fn encoder(log: &LogInfo, bytes: usize, needs_one: bool, noted: Noted) -> Encode {
     let base = log.bounds.base;
     let has_append_times = Configs::of(log).has_append_times();
     Box::new(move |received: &Received| {

@@ -30,7 +30,9 @@ const GROUP: i8 = 32;
 type Change<'a> = (i8, &'a str, Option<&'a StrBytes>);
 
 fn entry(
-    (name, value, config_source): (&str, &str, i8),
+    name: &str,
+    value: &str,
+    config_source: i8,
     config_type: i8,
     read_only: bool,
 ) -> DescribeConfigsResourceResult {
@@ -54,7 +56,9 @@ fn entries(
 ) -> Vec<DescribeConfigsResourceResult> {
     let one = |((name, value, is_set), known): ((_, _, bool), &(_, _, Values))| {
         entry(
-            (name, value, if is_set { source } else { settings::source(false) }),
+            name,
+            value,
+            if is_set { source } else { settings::source(false) },
             known.2.type_code(),
             read_only,
         )
@@ -86,7 +90,7 @@ async fn of_broker(caller: &Caller, context: &Context, id: &str) -> Vec<Describe
         ("group.max.session.timeout.ms", SESSION_TIMEOUT_MS.end()),
         ("transaction.max.timeout.ms", &TRANSACTION_TIMEOUT_MS_MAX),
     ];
-    all.into_iter().map(|(name, value)| entry((name, &value.to_string(), 4), 2, true)).collect()
+    all.into_iter().map(|(name, value)| entry(name, &value.to_string(), 4, 2, true)).collect()
 }
 
 pub(crate) async fn describe(caller: &Caller, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
@@ -157,7 +161,7 @@ pub(crate) async fn alter(caller: &Caller, request: AlterConfigsRequest) -> Alte
             one.configs.iter().map(|it| (it.value.is_none().into(), it.name.as_str(), it.value.as_ref())),
         );
         let done =
-            change(caller, (one.resource_type, &one.resource_name), (true, &changes), request.validate_only)
+            change(caller, one.resource_type, &one.resource_name, true, &changes, request.validate_only)
                 .await;
         responses.push(build!(alter_configs_response::AlterConfigsResourceResponse {
             error_code: done.code(),
@@ -179,7 +183,7 @@ pub(crate) async fn alter_incrementally(
             one.configs.iter().map(|it| (it.config_operation, it.name.as_str(), it.value.as_ref())),
         );
         let done =
-            change(caller, (one.resource_type, &one.resource_name), (false, &changes), request.validate_only)
+            change(caller, one.resource_type, &one.resource_name, false, &changes, request.validate_only)
                 .await;
         responses.push(build!(incremental_alter_configs_response::AlterConfigsResourceResponse {
             error_code: done.code(),
@@ -193,8 +197,10 @@ pub(crate) async fn alter_incrementally(
 
 async fn change(
     caller: &Caller,
-    (kind, name): (i8, &str),
-    (replaces, changes): (bool, &[Change<'_>]),
+    kind: i8,
+    name: &str,
+    replaces: bool,
+    changes: &[Change<'_>],
     only_validates: bool,
 ) -> Result<(), Fault> {
     let changed = |table, before: &[LogConfig]| apply(table, if replaces { &[] } else { before }, changes);

@@ -140,7 +140,7 @@ impl Transaction {
 
     async fn read(gateway: &Arc<Shared>, context: Context, id: &str) -> Result<Self, Fault> {
         gateway.service.catch_up(&context).await?;
-        let (place, state, data_loss_epoch) = ledger::load(&gateway.service, &context, (KIND, id)).await?;
+        let (place, state, data_loss_epoch) = ledger::load(&gateway.service, &context, KIND, id).await?;
         Ok(Self {
             gateway: Arc::clone(gateway),
             context,

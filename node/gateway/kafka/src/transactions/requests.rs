@@ -263,7 +263,8 @@ async fn store_offsets(
             Offset::new(
                 &topic.name,
                 it.partition_index,
-                (it.committed_offset, it.committed_leader_epoch),
+                it.committed_offset,
+                it.committed_leader_epoch,
                 it.committed_metadata.as_ref(),
             )
         }));
@@ -271,7 +272,7 @@ async fn store_offsets(
     let generation = request.generation_id_or_member_epoch;
     let instance = request.group_instance_id.as_deref();
     let by = Committer { generation, member: &request.member_id, instance, is_transactional: true };
-    offsets::store(caller, (group, by), all, Some((own.state.producer, own.place.unchanged()))).await
+    offsets::store(caller, group, by, all, Some((own.state.producer, own.place.unchanged()))).await
 }
 
 pub(crate) async fn commit_offsets(

@@ -61,7 +61,7 @@ pub fn batch(bytes: &[u8], keeps_times: bool, budget: &mut usize) -> Result<Batc
         let before = out.len();
         let record = rest.record_bytes().flatten();
         let converted =
-            record.and_then(|it| convert(Reader(it), (&head, nth), keeps_times, &mut batch, &mut out));
+            record.and_then(|it| convert(Reader(it), &head, nth, keeps_times, &mut batch, &mut out));
         converted.ok_or_else(|| invalid(format!("record {nth} is malformed")))??;
         if out.len() == before {
             out.extend_from_slice(EMPTY_MESSAGE);
@@ -144,7 +144,8 @@ fn head(bytes: &[u8]) -> Option<Result<Head, Fault>> {
 
 fn convert(
     mut record: Reader<'_>,
-    (head, nth): (&Head, usize),
+    head: &Head,
+    nth: usize,
     keeps_times: bool,
     batch: &mut Batch,
     out: &mut Vec<u8>,

@@ -21,7 +21,8 @@ type Known<P, T> = Vec<(P, String, T)>;
 
 fn find<P: PartialEq, T: Copy>(
     known: &mut Known<P, T>,
-    (parent, name): (P, &str),
+    parent: P,
+    name: &str,
     look_up: impl FnOnce() -> Result<T, Stop>,
 ) -> Result<T, Stop> {
     if let Some((.., id)) = known.iter().find(|one| one.0 == parent && one.1 == name) {
@@ -34,7 +35,7 @@ fn find<P: PartialEq, T: Copy>(
 }
 
 pub(super) fn namespace<S: Store>(tx: &mut Tx<'_, S>, name: &str) -> Result<u32, Stop> {
-    find(&mut tx.deferred.names.namespaces, ((), name), || lookup::namespace(&tx.rows, name))
+    find(&mut tx.deferred.names.namespaces, (), name, || lookup::namespace(&tx.rows, name))
 }
 
 pub(super) fn queue<S: Store>(tx: &mut Tx<'_, S>, space: &str, name: &str) -> Result<QueueId, Stop> {
@@ -47,9 +48,9 @@ pub(in crate::ops) fn whole_queue<S: Store>(
     name: &str,
 ) -> Result<(QueueId, u32), Stop> {
     let parent = namespace(tx, space)?;
-    find(&mut tx.deferred.names.queues, (parent, name), || lookup::whole_queue(&tx.rows, space, name))
+    find(&mut tx.deferred.names.queues, parent, name, || lookup::whole_queue(&tx.rows, space, name))
 }
 
 pub(super) fn sub<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, name: &str) -> Result<SubId, Stop> {
-    find(&mut tx.deferred.names.subs, (queue, name), || lookup::sub(&tx.rows, queue, name))
+    find(&mut tx.deferred.names.subs, queue, name, || lookup::sub(&tx.rows, queue, name))
 }

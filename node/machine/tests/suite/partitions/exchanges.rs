@@ -191,6 +191,6 @@ fn transaction_with_too_many_cross_partition_sends_for_one_log_entry_is_rejected
 fn in_transit_message_sent_to_the_wrong_shard_is_rejected_instead_of_discarded() {
     let cluster = &mut with_two_queues();
     cluster.ok(1, cluster.routed(1, &[&[direct("large", "a")]]));
-    let relay = Relay { namespace: "elsewhere@0".into(), ..cluster.relay_of((1, 0), Cargo::Unplaced) };
+    let relay = Relay { namespace: "elsewhere@0".into(), ..cluster.relay_of(1, 0, Cargo::Unplaced) };
     assert!(matches!(cluster.deliver(0, &relay), (0, Some(Refusal::UnknownNamespace(_)))));
 }

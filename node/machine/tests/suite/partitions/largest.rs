@@ -37,7 +37,7 @@ pub fn apply_all(mut each: impl FnMut(&str, &'static str, u64)) {
     }
     run(&mut cluster, "raise", 0, raise("jobs", PARTITIONS_MAX).into());
     (1..20).for_each(|limit| run(&mut cluster, "change", 0, set_limit("jobs", 1_000_000 + limit)));
-    let definitions = cluster.relay_of((0, 1), Cargo::Definitions);
+    let definitions = cluster.relay_of(0, 1, Cargo::Definitions);
     // An entry takes only some of them, and messages wait for all.
     definitions.parcels.iter().for_each(|_| run(&mut cluster, "adopt", 1, definitions.clone().into()));
 
@@ -49,7 +49,7 @@ pub fn apply_all(mut each: impl FnMut(&str, &'static str, u64)) {
     for number in 1..RELAY_PARCELS_MAX {
         cluster.ok(0, publish("", "jobs", &[message(100_000 + number, 1)]));
     }
-    let many = cluster.relay_of((0, 1), Cargo::Placed);
+    let many = cluster.relay_of(0, 1, Cargo::Placed);
     let numbers: Vec<u64> = many.parcels.iter().map(|parcel| parcel.number).collect();
     assert_eq!(numbers.len(), RELAY_PARCELS_MAX);
     run(&mut cluster, "take the most parcels", 1, many.into());
@@ -58,7 +58,7 @@ pub fn apply_all(mut each: impl FnMut(&str, &'static str, u64)) {
     let longest: Vec<Message> =
         (0..PUBLISH_MESSAGES_MAX).map(|number| message(200_000 + number, 1)).collect();
     cluster.ok(0, publish("", "jobs", &longest));
-    let longest = cluster.relay_of((0, 1), Cargo::Placed);
+    let longest = cluster.relay_of(0, 1, Cargo::Placed);
     run(&mut cluster, "take the longest parcel", 1, longest.into());
 
     let wide = |number: usize| {
@@ -86,7 +86,7 @@ pub fn apply_all(mut each: impl FnMut(&str, &'static str, u64)) {
     // The subscriptions of one queue make its publishes expensive.
     let waits = (0..TRANSACTION_PARTS_MAX).map(|number| wait(&number.to_string(), "jobs", 0));
     cluster.ok(3, steps(3, waits));
-    let joins = cluster.relay_of((3, 0), Cargo::Joins);
+    let joins = cluster.relay_of(3, 0, Cargo::Joins);
     run(&mut cluster, "take the most joins", 0, joins.into());
 
     let replies = cluster.world(0).entry((3..7).map(|nth| spread(nth * 100_000)).collect());

@@ -102,7 +102,7 @@ impl Cluster {
 
     /// The same for the first outbox of a partition with this cargo.
     #[track_caller]
-    fn relay_of(&self, (source, target): (u32, u32), cargo: Cargo) -> Relay {
+    fn relay_of(&self, source: u32, target: u32, cargo: Cargo) -> Relay {
         let is_it =
             |one: &Outbound| one.cargo == cargo && (cargo == Cargo::Definitions || one.target == target);
         self.relay(&self.outboxes(source).into_iter().find(is_it).expect("the outbox exists"), target)

@@ -28,7 +28,7 @@ impl Cluster {
 
     /// Relays and trims what partition 0 has for one target.
     fn forward_to(&mut self, target: u32) {
-        let relay = self.relay_of((0, target), Cargo::Placed);
+        let relay = self.relay_of(0, target, Cargo::Placed);
         assert_eq!(self.deliver(target, &relay).1, None);
         self.ok(0, TrimRelayed { numbers: relay.parcels.iter().map(|parcel| parcel.number).collect() });
     }
@@ -106,7 +106,7 @@ fn only_the_parcels_for_a_stalled_partition_stay_pending() {
 fn parcel_that_was_passed_on_in_version_6_is_taken_once_and_stays_pending() {
     let mut cluster = with_two_partitions();
     cluster.ok(3, transact(&bound(3), "mail", &assigned(1, "a")));
-    let old = Relay { floor: 0, ..cluster.relay_of((3, 0), Cargo::Unplaced) };
+    let old = Relay { floor: 0, ..cluster.relay_of(3, 0, Cargo::Unplaced) };
     cluster.world(0).version = Some(OUTBOXES);
     cluster.deliver(0, &old);
     cluster.world(0).version = None;
@@ -159,7 +159,7 @@ fn messages_without_a_key_avoid_a_full_partition_0_and_are_refused_when_all_are_
 fn recreated_queue_does_not_get_what_it_took_in_version_6_again() {
     let mut cluster = Cluster::modelled().defining([plain("mail").into()]);
     cluster.ok(3, transact(&bound(3), "mail", &assigned(0, "a")));
-    let relay = Relay { floor: 0, ..cluster.relay_of((3, 0), Cargo::Unplaced) };
+    let relay = Relay { floor: 0, ..cluster.relay_of(3, 0, Cargo::Unplaced) };
     cluster.world(0).version = Some(OUTBOXES);
     cluster.deliver(0, &relay);
     cluster.world(0).version = None;
@@ -174,9 +174,9 @@ fn parcel_of_version_6_does_not_wait_for_itself_in_the_shard_of_partition_0() {
     cluster.world(0).version = Some(OUTBOXES);
     for body in ["a", "b"] {
         cluster.ok(2, transact(&bound(2), "mail", &assigned(1, body)));
-        cluster.deliver(0, &Relay { floor: 0, ..cluster.relay_of((2, 0), Cargo::Unplaced) });
+        cluster.deliver(0, &Relay { floor: 0, ..cluster.relay_of(2, 0, Cargo::Unplaced) });
     }
-    let relay = cluster.relay_of((2, 0), Cargo::Unplaced);
+    let relay = cluster.relay_of(2, 0, Cargo::Unplaced);
     assert_eq!(cluster.pending(&relay), [0, 1]);
     cluster.forward_to(1);
     assert!(cluster.pending(&relay).is_empty());

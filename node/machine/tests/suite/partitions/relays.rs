@@ -47,9 +47,9 @@ impl Cluster {
 fn messages_resent_between_partitions_are_stored_once() {
     let cluster = &mut with_jobs();
     cluster.ok(0, publish("", "jobs", &assigned(1, "ab")));
-    let first = cluster.relay_of((0, 1), Cargo::Placed);
+    let first = cluster.relay_of(0, 1, Cargo::Placed);
     cluster.ok(0, publish("", "jobs", &assigned(1, "c")));
-    let both = cluster.relay_of((0, 1), Cargo::Placed);
+    let both = cluster.relay_of(0, 1, Cargo::Placed);
     for relay in [&first, &first, &both, &first, &both] {
         assert_eq!(cluster.deliver(1, relay).1, None);
     }
@@ -61,7 +61,7 @@ fn messages_for_another_partition_wait_until_their_queue_exists_there() {
     let cluster = &mut Cluster::new();
     cluster.ok(0, partitioned(plain("jobs"), 2));
     cluster.ok(0, publish("", "jobs", &assigned(1, "a")));
-    let early = cluster.relay_of((0, 1), Cargo::Placed);
+    let early = cluster.relay_of(0, 1, Cargo::Placed);
     assert_eq!(cluster.deliver(1, &early), (0, Some(Refusal::UnknownQueue("jobs".into()))));
     assert!(read::defining(cluster.store(0), "", "jobs").is_ok_and(|span| span.is_some()));
     cluster.drain();
@@ -78,7 +78,7 @@ fn in_transit_messages_never_enter_another_incarnation_of_a_recreated_queue() {
     cluster.ok(0, publish("", "jobs", &assigned(1, "n")));
     // Partition 1 still has the old queue.
     for (source, target) in [(0, 1), (1, 0)] {
-        let relay = cluster.relay_of((source, target), Cargo::Placed);
+        let relay = cluster.relay_of(source, target, Cargo::Placed);
         assert_eq!(cluster.deliver(target, &relay), (0, Some(Refusal::UnknownQueue("jobs".into()))));
     }
     cluster.drain();
@@ -90,7 +90,7 @@ fn in_transit_messages_never_enter_another_incarnation_of_a_recreated_queue() {
 fn cross_partition_batch_over_the_target_queue_length_limit_is_accepted_in_parts() {
     let cluster = &mut Cluster::with([partitioned(limited("jobs", 2, OnFull::Reject), 2)]);
     cluster.ok(0, publish("", "jobs", &assigned(1, "abcde")));
-    let relay = cluster.relay_of((0, 1), Cargo::Placed);
+    let relay = cluster.relay_of(0, 1, Cargo::Placed);
     for (limit, bodies) in [(2, "ab"), (2, "ab"), (3, "abc")] {
         cluster.define(set_limit("jobs", limit));
         let (next, blocked) = cluster.deliver(1, &relay);
@@ -368,7 +368,7 @@ fn retried_cross_partition_transaction_does_not_duplicate_its_in_transit_message
         other => panic!("{other:?}"),
     });
     assert!(spans[0] == spans[1] && spans[0].is_some_and(|span| cluster.is_in_transit(3, span)));
-    let relay = cluster.relay_of((3, 0), Cargo::Unplaced);
+    let relay = cluster.relay_of(3, 0, Cargo::Unplaced);
     let first = cluster.ok(0, relay.clone());
     let onward = read::onward(cluster.store(0), &relay, &[relay.parcels[0].number]).expect("it exists");
     assert!(matches!(onward[..], [one] if cluster.is_in_transit(0, one.span)));

@@ -36,14 +36,15 @@ impl Consumers {
         let rules = Consuming::of(&declared, arguments)?;
         let state = State::Consuming { tag: tag.clone(), no_ack: consume.no_ack, prefetch: self.prefetch };
         let is_for_replies = consume.queue.as_str() == REPLY_TO;
-        let id = self.attach((queue, None), state, rules, consume.exclusive || is_for_replies).await?;
+        let id = self.attach(queue, None, state, rules, consume.exclusive || is_for_replies).await?;
         self.replies = is_for_replies.then_some(id).or(self.replies);
         Ok(tag)
     }
 
     pub(super) async fn attach(
         &mut self,
-        (queue, partition): (&str, Option<u32>),
+        queue: &str,
+        partition: Option<u32>,
         state: State,
         rules: Consuming,
         is_exclusive: bool,

@@ -109,7 +109,7 @@ impl Consumers {
                 let order = queue.info.default_subscription.as_ref().map(|settings| settings.order);
                 let state = State::Polling { lingers: order != Some(DeliveryOrder::Total) };
                 let rules = Consuming::of(queue, &Arguments::default())?;
-                self.attach((name, partition), state, rules, false).await?
+                self.attach(name, partition, state, rules, false).await?
             }
         };
         let Some(source) = self.sources.get_mut(&id) else { return Ok(false) };
